@@ -33,20 +33,26 @@ fn main() -> ExitCode {
         Command::Server(args) => roles::options::server(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::server::run(options, stop))),
-        Command::Cluster(ClusterCommand::Init(args)) => roles::options::member(args)
-            .map_err(roles::misconfigured)
-            .and_then(|member| roles::run(globals.json, |_| roles::founding::run(member, globals.json))),
+        Command::Cluster(ClusterCommand::Init(args)) => {
+            roles::options::member(args).map_err(roles::misconfigured).and_then(|member| {
+                roles::run(globals.json, |_| roles::founding::run(member, globals.json))
+            })
+        }
         Command::Runner(args) if args.command.is_none() => roles::options::runner(args, &globals)
             .map_err(roles::misconfigured)
             .and_then(|options| roles::run(globals.json, |stop| roles::runner::run(options, stop))),
-        Command::Agent(args) => {
-            roles::options::agent(args.clone(), &globals).map_err(roles::misconfigured).and_then(|(options, machine)| {
-                roles::run(globals.json, |stop| roles::agent::run(options, machine, args.drain, stop))
-            })
-        }
+        Command::Agent(args) => roles::options::agent(args.clone(), &globals)
+            .map_err(roles::misconfigured)
+            .and_then(|(options, machine)| {
+                roles::run(globals.json, |stop| {
+                    roles::agent::run(options, machine, args.drain, stop)
+                })
+            }),
         Command::Gateway(args) => roles::options::gateway(args, &globals)
             .map_err(roles::misconfigured)
-            .and_then(|(config, machine)| roles::run(globals.json, |stop| roles::gateway::run(config, machine, stop))),
+            .and_then(|(config, machine)| {
+                roles::run(globals.json, |stop| roles::gateway::run(config, machine, stop))
+            }),
         command => return client(&globals, command),
     };
     match ended {
@@ -66,11 +72,19 @@ fn shim_command() -> Option<ExitCode> {
     }
     let dir = args.next()?;
     let command: Vec<String> = args.map(|word| word.to_string_lossy().into_owned()).collect();
-    Some(if command.is_empty() { shim::main(dir.as_ref()) } else { shim::join(dir.as_ref(), command) })
+    Some(if command.is_empty() {
+        shim::main(dir.as_ref())
+    } else {
+        shim::join(dir.as_ref(), command)
+    })
 }
 
 fn client(globals: &swell_cli::Globals, command: Command) -> ExitCode {
-    let hooks = Hooks { pack: pack_folder, isolation: isolation_checks, recovery: &roles::recovery::LocalRecovery };
+    let hooks = Hooks {
+        pack: pack_folder,
+        isolation: isolation_checks,
+        recovery: &roles::recovery::LocalRecovery,
+    };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -90,8 +104,15 @@ fn pack_folder(folder: &Path, out: &mut dyn std::io::Write, mtime_secs: u64) -> 
 
 fn isolation_checks() -> Vec<Check> {
     let shown = |check: isolation::Check| match check.ok || check.required {
-        true => Check { name: check.name.to_owned(), ok: check.ok, detail: check.reason, hint: check.fix },
-        false => Check::passed(check.name, format!("not needed, and not available: {}", check.reason)),
+        true => Check {
+            name: check.name.to_owned(),
+            ok: check.ok,
+            detail: check.reason,
+            hint: check.fix,
+        },
+        false => {
+            Check::passed(check.name, format!("not needed, and not available: {}", check.reason))
+        }
     };
     isolation::probe().checks.into_iter().map(shown).collect()
 }

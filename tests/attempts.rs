@@ -1,4 +1,5 @@
-//! Attempts from outside: real repositories, real shims and containers, real kills. Needs root, and says so where it is not.
+//! Attempts from outside: real repositories, real shims and containers, real kills. Needs root, and
+//! says so where it is not.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
@@ -55,8 +56,7 @@ use tokio::sync::watch;
 
 const SWELL: &str = env!("CARGO_BIN_EXE_swell");
 const WAIT_MAX: Duration = Duration::from_secs(120);
-const GOOD: &str =
-    "[build]\nrun = \"make\"\nmemory = \"256MiB\"\n[test]\nrun = \"make check\"\n[package]\nrun = \"make install prefix=$OUT\"\n";
+const GOOD: &str = "[build]\nrun = \"make\"\nmemory = \"256MiB\"\n[test]\nrun = \"make check\"\n[package]\nrun = \"make install prefix=$OUT\"\n";
 const MAKEFILE: &str = "all:\n\t@echo built $$SWELL_PIPELINE >> built; echo compiling\ncheck:\n\t@test -f built; echo café; echo warned >&2\n\
     install:\n\t@mkdir -p $(prefix)/bin; cp built $(prefix)/bin/app; chmod +x $(prefix)/bin/app; date -d @$$SOURCE_DATE_EPOCH > $(prefix)/when\n";
 
@@ -84,9 +84,11 @@ struct State {
 impl State {
     fn open(root: &Path) -> Arc<Self> {
         let file = root.join("commands");
-        let state = Self { tables: Mutex::new((MemoryTables::new(), 0)), file, deaf_for: Mutex::new(0) };
+        let state =
+            Self { tables: Mutex::new((MemoryTables::new(), 0)), file, deaf_for: Mutex::new(0) };
         for line in fs::read_to_string(&state.file).unwrap_or_default().lines() {
-            let command: command::Command = rmp_serde::from_slice(&hex::decode(line).unwrap()).unwrap();
+            let command: command::Command =
+                rmp_serde::from_slice(&hex::decode(line).unwrap()).unwrap();
             state.apply(&command).unwrap();
         }
         Arc::new(state)
@@ -111,10 +113,20 @@ impl State {
     }
 
     fn propose_now(&self, proposal: Proposal) -> Result<command::Outcome, ProposeError> {
-        let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } = proposal;
+        let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } =
+            proposal;
         let at = Timestamp(self.tables.lock().unwrap().1 * 1000);
         let monotonic = swell_model::clock::MonotonicTime { run: 1, elapsed: Millis(at.0) };
-        let command = command::Command { action, principal, at, monotonic, idempotency_key, fingerprint, epoch, if_revision };
+        let command = command::Command {
+            action,
+            principal,
+            at,
+            monotonic,
+            idempotency_key,
+            fingerprint,
+            epoch,
+            if_revision,
+        };
         let outcome = self.apply(&command)?;
         let mut file = fs::OpenOptions::new().create(true).append(true).open(&self.file).unwrap();
         let line = hex::encode(rmp_serde::to_vec_named(&command).unwrap()) + "\n";
@@ -127,7 +139,13 @@ impl State {
     }
 
     fn artifact(&self, build: &Build) -> Artifact {
-        self.tables.lock().unwrap().0.get(&key(build.artifact.unwrap().hex().as_str())).unwrap().unwrap()
+        self.tables
+            .lock()
+            .unwrap()
+            .0
+            .get(&key(build.artifact.unwrap().hex().as_str()))
+            .unwrap()
+            .unwrap()
     }
 }
 
@@ -135,7 +153,11 @@ impl State {
 struct Server(Arc<State>, Arc<Embedded>);
 
 impl Cluster for Server {
-    fn report(&self, attempt: AttemptKey, report: AttemptReport) -> BoxFuture<'_, Result<(), ClusterError>> {
+    fn report(
+        &self,
+        attempt: AttemptKey,
+        report: AttemptReport,
+    ) -> BoxFuture<'_, Result<(), ClusterError>> {
         async move {
             let mut deaf_for = self.0.deaf_for.lock().unwrap();
             if *deaf_for > 0 {
@@ -144,35 +166,64 @@ impl Cluster for Server {
             }
             match self.0.say(report.into_action(attempt).unwrap()) {
                 Ok(_) => Ok(()),
-                Err(ProposeError::Rejected(Rejection::StaleAttempt(..))) => Err(ClusterError::Fenced),
+                Err(ProposeError::Rejected(Rejection::StaleAttempt(..))) => {
+                    Err(ClusterError::Fenced)
+                }
                 Err(error) => Err(ClusterError::Refused(error.to_string())),
             }
         }
         .boxed()
     }
 
-    fn logins(&self, _: AttemptKey) -> BoxFuture<'_, Result<swell_model::pipeline::OpenLogins, ClusterError>> {
+    fn logins(
+        &self,
+        _: AttemptKey,
+    ) -> BoxFuture<'_, Result<swell_model::pipeline::OpenLogins, ClusterError>> {
         async { Ok(Vec::new()) }.boxed()
     }
 
-    fn secrets(&self, _: AttemptKey, names: Vec<String>) -> BoxFuture<'_, Result<AttemptSecrets, ClusterError>> {
+    fn secrets(
+        &self,
+        _: AttemptKey,
+        names: Vec<String>,
+    ) -> BoxFuture<'_, Result<AttemptSecrets, ClusterError>> {
         std::future::ready(output::secrets(names)).boxed()
     }
 
-    fn image(&self, _: AttemptKey, _: String) -> BoxFuture<'_, Result<Option<Image>, ClusterError>> {
+    fn image(
+        &self,
+        _: AttemptKey,
+        _: String,
+    ) -> BoxFuture<'_, Result<Option<Image>, ClusterError>> {
         async { Ok(None) }.boxed()
     }
 
-    fn layer(&self, _: AttemptKey, _: Digest, _: Digest, _: u64) -> BoxFuture<'_, Result<ByteStream, ClusterError>> {
+    fn layer(
+        &self,
+        _: AttemptKey,
+        _: Digest,
+        _: Digest,
+        _: u64,
+    ) -> BoxFuture<'_, Result<ByteStream, ClusterError>> {
         unreachable!("it has no images")
     }
 
     /// Offers nothing, and so is asked nothing else.
-    fn caches(&self, _: AttemptKey, _: CacheCall, _: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, ClusterError>> {
+    fn caches(
+        &self,
+        _: AttemptKey,
+        _: CacheCall,
+        _: Vec<u8>,
+    ) -> BoxFuture<'_, Result<Vec<u8>, ClusterError>> {
         async { Ok(rmp_serde::to_vec_named(&Offer::default()).unwrap()) }.boxed()
     }
 
-    fn upload_offset(&self, _: AttemptKey, _: UploadKind, digest: Digest) -> BoxFuture<'_, Option<u64>> {
+    fn upload_offset(
+        &self,
+        _: AttemptKey,
+        _: UploadKind,
+        digest: Digest,
+    ) -> BoxFuture<'_, Option<u64>> {
         self.1.upload_offset(digest.hex().parse().unwrap()).map(Result::ok).boxed()
     }
 
@@ -188,11 +239,15 @@ impl Cluster for Server {
         Box::pin(async move {
             if matches!(kind, UploadKind::Artifact) && offset == 0 {
                 let first = content.try_next().await.unwrap().unwrap().slice(..1);
-                content = Box::pin(futures::stream::iter([Ok(first), Err(std::io::Error::other("cut"))]));
+                content =
+                    Box::pin(futures::stream::iter([Ok(first), Err(std::io::Error::other("cut"))]));
             }
-            match self.1.put_resumable(digest.hex().parse().unwrap(), offset, content, digest).await {
+            match self.1.put_resumable(digest.hex().parse().unwrap(), offset, content, digest).await
+            {
                 Ok(_) => Ok(()),
-                Err(error) if error.retryable() => Err(ClusterError::Unavailable(error.to_string())),
+                Err(error) if error.retryable() => {
+                    Err(ClusterError::Unavailable(error.to_string()))
+                }
                 Err(error) => Err(ClusterError::Refused(error.to_string())),
             }
         })
@@ -247,7 +302,13 @@ impl Place {
             })
             .unwrap();
         let resources = Resources { cpu_millis: 8000, memory: ByteSize(8 << 30) };
-        place.state.say(FleetAction::RegisterRunner { name: "r1".parse().unwrap(), info: resources.into() }).unwrap();
+        place
+            .state
+            .say(FleetAction::RegisterRunner {
+                name: "r1".parse().unwrap(),
+                info: resources.into(),
+            })
+            .unwrap();
         place
     }
 
@@ -258,9 +319,15 @@ impl Place {
 
     async fn open_with(root: &Path, isolation: Level, fetch_timeout: Duration) -> Self {
         let state = State::open(root);
-        let content = Arc::new(Embedded::open(root.join("content"), EmbeddedOptions::default()).await.unwrap());
-        let sources = GitSettings { local_roots: vec![root.join("repository").display().to_string()], ..GitSettings::default() };
-        let mirrors = Mirrors::open(root.join("mirrors")).await.unwrap().with_settings(&sources).unwrap();
+        let content = Arc::new(
+            Embedded::open(root.join("content"), EmbeddedOptions::default()).await.unwrap(),
+        );
+        let sources = GitSettings {
+            local_roots: vec![root.join("repository").display().to_string()],
+            ..GitSettings::default()
+        };
+        let mirrors =
+            Mirrors::open(root.join("mirrors")).await.unwrap().with_settings(&sources).unwrap();
         let options = AttemptsOptions {
             data_dir: root.join("runner"),
             shim: ShimRuntime::with_executable(SWELL),
@@ -270,7 +337,10 @@ impl Place {
             network: Default::default(),
             fetch_timeout,
         };
-        let attempts = Attempts::open(options, mirrors, Arc::new(Server(state.clone(), content.clone()))).await.unwrap();
+        let attempts =
+            Attempts::open(options, mirrors, Arc::new(Server(state.clone(), content.clone())))
+                .await
+                .unwrap();
         Self { root: root.to_owned(), _owned: None, state, content, attempts }
     }
 
@@ -288,7 +358,9 @@ impl Place {
             again: true,
             resources: Resources::asked_by(&Default::default()),
         };
-        let Subject::Build(build) = self.state.say(request).unwrap().subject else { panic!("no build") };
+        let Subject::Build(build) = self.state.say(request).unwrap().subject else {
+            panic!("no build")
+        };
         self.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
         build
     }
@@ -337,7 +409,8 @@ impl Place {
 
     fn loop_devices(&self) -> usize {
         let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
-        let files = devices.filter_map(|device| fs::read_to_string(device.path().join("loop/backing_file")).ok());
+        let files = devices
+            .filter_map(|device| fs::read_to_string(device.path().join("loop/backing_file")).ok());
         files.filter(|file| file.contains(self.root.file_name().unwrap().to_str().unwrap())).count()
     }
 
@@ -349,11 +422,18 @@ impl Place {
         assert!(!mounts.contains(root), "mounts left: {mounts}");
         assert_eq!(processes_of(root), [] as [String; 0], "processes left");
         let attempts = self.root.join("runner/attempts").canonicalize().unwrap();
-        let tag = swell_model::digest::Digest::of(attempts.as_os_str().as_encoded_bytes()).hex()[..8].to_owned();
+        let tag = swell_model::digest::Digest::of(attempts.as_os_str().as_encoded_bytes()).hex()
+            [..8]
+            .to_owned();
         for controller in fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {
-            let groups = fs::read_dir(controller.path().join("groundswell/builds")).into_iter().flatten().flatten();
-            let ours: Vec<_> =
-                groups.map(|entry| entry.file_name()).filter(|name| name.to_string_lossy().starts_with(&tag)).collect();
+            let groups = fs::read_dir(controller.path().join("groundswell/builds"))
+                .into_iter()
+                .flatten()
+                .flatten();
+            let ours: Vec<_> = groups
+                .map(|entry| entry.file_name())
+                .filter(|name| name.to_string_lossy().starts_with(&tag))
+                .collect();
             assert!(ours.is_empty(), "control groups left: {ours:?}");
         }
     }
@@ -362,7 +442,8 @@ impl Place {
 /// A test that fails leaves no volume mounted.
 impl Drop for Place {
     fn drop(&mut self) {
-        let attempts = self._owned.iter().flat_map(|root| fs::read_dir(root.path().join("runner/attempts")));
+        let attempts =
+            self._owned.iter().flat_map(|root| fs::read_dir(root.path().join("runner/attempts")));
         for attempt in attempts.flatten().flatten() {
             umount2(&attempt.path().join("disk"), MntFlags::MNT_DETACH).ok();
         }
@@ -373,8 +454,12 @@ impl Drop for Place {
 fn processes_of(root: &str) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").unwrap().flatten() {
-        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
-        let line = String::from_utf8_lossy(&fs::read(entry.path().join("cmdline")).unwrap_or_default()).replace('\0', " ");
+        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else {
+            continue;
+        };
+        let line =
+            String::from_utf8_lossy(&fs::read(entry.path().join("cmdline")).unwrap_or_default())
+                .replace('\0', " ");
         let cwd = fs::read_link(entry.path().join("cwd")).unwrap_or_default();
         if pid != std::process::id() && (line.contains(root) || cwd.starts_with(root)) {
             found.push(format!("{pid} {line}"));
@@ -443,19 +528,34 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
     let manifest = place.state.artifact(&second).manifest;
     let size = place.content.stat(manifest).await.unwrap().unwrap().size;
     let chunks = place.content.get_range(manifest, 0..size).await.unwrap();
-    let manifest = Manifest::from_bytes(&chunks.try_collect::<Vec<_>>().await.unwrap().concat()).unwrap();
+    let manifest =
+        Manifest::from_bytes(&chunks.try_collect::<Vec<_>>().await.unwrap().concat()).unwrap();
     // The first one stays: releases that name it are under way.
-    assert_eq!((manifest.digest, manifest.commit, manifest.build), (artifact.digest, place.head(), Some(first.id)));
+    assert_eq!(
+        (manifest.digest, manifest.commit, manifest.build),
+        (artifact.digest, place.head(), Some(first.id))
+    );
     assert!(manifest.host_fingerprint.unwrap().starts_with("sha256:"));
     let phases = &first.attempts[0].phases;
     assert_eq!(phases.iter().map(|phase| phase.phase).collect::<Vec<_>>(), Phase::ALL);
     assert!(phases.iter().all(|phase| phase.ended_at.is_some() && !phase.skipped), "{phases:?}");
-    assert!(phases[1].exit_code == Some(0) && phases[1].memory_peak.is_some() && phases[1].cpu_time.is_some(), "{phases:?}");
+    assert!(
+        phases[1].exit_code == Some(0)
+            && phases[1].memory_peak.is_some()
+            && phases[1].cpu_time.is_some(),
+        "{phases:?}"
+    );
     assert_eq!(first.attempts[0].unisolated, None);
     let log = place.log(&first).await;
-    let line =
-        |text: &str| log.iter().find(|chunk| chunk.text.contains(text)).unwrap_or_else(|| panic!("{text} is not in {log:?}"));
-    assert_eq!((line("checking out").phase.as_str(), line("compiling").phase.as_str()), ("checkout", "build"));
+    let line = |text: &str| {
+        log.iter()
+            .find(|chunk| chunk.text.contains(text))
+            .unwrap_or_else(|| panic!("{text} is not in {log:?}"))
+    };
+    assert_eq!(
+        (line("checking out").phase.as_str(), line("compiling").phase.as_str()),
+        ("checkout", "build")
+    );
     assert!(line("café\n").phase == "test" && line("warned").stderr && !line("café").stderr);
     assert!(line("packed 2 files").text.contains(&artifact.digest.to_string()));
     assert!(log.windows(2).all(|pair| pair[0].end == pair[1].start) && log[0].start == 0);
@@ -466,7 +566,9 @@ async fn a_commit_becomes_the_same_artifact_each_time() {
 async fn a_phase_that_fails_says_which_and_why() {
     needs_isolation!();
     let script = |build: &str, test: &str, package: &str| {
-        format!("[build]\nrun = '''{build}'''\n[test]\nrun = '''{test}'''\n[package]\nrun = '''{package}'''\n")
+        format!(
+            "[build]\nrun = '''{build}'''\n[test]\nrun = '''{test}'''\n[package]\nrun = '''{package}'''\n"
+        )
     };
     let cases = [
         (
@@ -497,14 +599,25 @@ async fn a_phase_that_fails_says_which_and_why() {
             "[package] left nothing under $OUT",
             "",
         ),
-        (script("true", "true", "mkfifo $OUT/fifo"), BuildState::BuildFailed, Phase::Package, "fifo", ""),
+        (
+            script("true", "true", "mkfifo $OUT/fifo"),
+            BuildState::BuildFailed,
+            Phase::Package,
+            "fifo",
+            "",
+        ),
     ];
     for (file, state, phase, reason, output) in cases {
         let place = Place::new(&file).await;
         let build = place.build().await;
         let failure = failure(&build);
         assert_eq!((build.state, failure.phase), (state, phase), "{failure:?}");
-        assert!(failure.reason.contains(reason) && failure.output.contains(output) && !failure.hint.is_empty(), "{failure:?}");
+        assert!(
+            failure.reason.contains(reason)
+                && failure.output.contains(output)
+                && !failure.hint.is_empty(),
+            "{failure:?}"
+        );
         assert!(place.log_text(&build).await.contains(&failure.reason));
         assert!(build.attempts[0].phases.iter().all(|phase| phase.ended_at.is_some()));
         place.close().await;
@@ -514,12 +627,17 @@ async fn a_phase_that_fails_says_which_and_why() {
 #[tokio::test]
 async fn phases_that_are_not_given_are_skipped() {
     needs_isolation!();
-    let place = Place::new("[package]\nrun = \"env | sort > $OUT/env; pwd >> $OUT/env; echo $HOME > $HOME/x\"\n").await;
+    let place = Place::new(
+        "[package]\nrun = \"env | sort > $OUT/env; pwd >> $OUT/env; echo $HOME > $HOME/x\"\n",
+    )
+    .await;
     let build = place.build().await;
     assert_eq!(build.state, BuildState::ReadyToDeploy, "{:?}", build.attempts);
     let skipped: Vec<_> = build.attempts[0].phases.iter().map(|phase| phase.skipped).collect();
     assert_eq!(skipped, [false, true, true, false, false]);
-    let env = fs::read_to_string(place.root.join(format!("runner/attempts/{}-1/disk/out/env", build.id))).unwrap();
+    let env =
+        fs::read_to_string(place.root.join(format!("runner/attempts/{}-1/disk/out/env", build.id)))
+            .unwrap();
     for expected in [
         "CI=true",
         "SOURCE_DATE_EPOCH=1700000000",
@@ -532,14 +650,20 @@ async fn phases_that_are_not_given_are_skipped() {
     ] {
         assert!(env.lines().any(|line| line == expected), "{expected} is not in {env}");
     }
-    assert!(env.contains(&format!("SWELL_COMMIT={}", place.head())) && env.contains(&format!("SWELL_BUILD={}", build.id)));
+    assert!(
+        env.contains(&format!("SWELL_COMMIT={}", place.head()))
+            && env.contains(&format!("SWELL_BUILD={}", build.id))
+    );
     place.close().await;
 }
 
 #[tokio::test]
 async fn archive_with_other_owners_is_unpacked_by_plain_tar() {
     needs_isolation!();
-    let place = Place::new("[package]\nrun = 'touch f; tar --owner=1000 -cf a.tar f; tar -xf a.tar -C $OUT'\n").await;
+    let place = Place::new(
+        "[package]\nrun = 'touch f; tar --owner=1000 -cf a.tar f; tar -xf a.tar -C $OUT'\n",
+    )
+    .await;
     let build = place.build().await;
     let log = place.log_text(&build).await;
     assert_eq!(build.state, BuildState::ReadyToDeploy, "{log}");
@@ -553,7 +677,10 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
     let wrong = place.build().await;
     let told = failure(&wrong);
     assert_eq!((wrong.state, told.phase), (BuildState::BuildFailed, Phase::Checkout));
-    assert!(told.output.contains("--> swell.toml:3:1") && told.output.contains("did you mean `memory`"), "{told:?}");
+    assert!(
+        told.output.contains("--> swell.toml:3:1") && told.output.contains("did you mean `memory`"),
+        "{told:?}"
+    );
     assert!(place.log_text(&wrong).await.contains("did you mean `memory`"));
 
     let gone = place.run_to_end(place.assign(&"1".repeat(40))).await;
@@ -566,7 +693,10 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
     );
 
     let build = place.assign(&place.head());
-    let job = AttemptJob { source: GitSource { url: "https://127.0.0.1:1/x.git".into(), token: None }, ..place.job(build) };
+    let job = AttemptJob {
+        source: GitSource { url: "https://127.0.0.1:1/x.git".into(), token: None },
+        ..place.job(build)
+    };
     let impatient = Place::open_with(&place.root, Level::Full, Duration::from_millis(300)).await;
     impatient.attempts.run(job, watch::channel(false).1).await;
     let unreachable = impatient.state.build(build);
@@ -578,7 +708,10 @@ async fn what_is_wrong_with_the_commit_fails_and_what_is_wrong_with_the_network_
 
     let build = place.assign(&place.head());
     let job = AttemptJob {
-        source: GitSource { url: place.root.join("repository/none").display().to_string(), token: None },
+        source: GitSource {
+            url: place.root.join("repository/none").display().to_string(),
+            token: None,
+        },
         ..place.job(build)
     };
     place.attempts.run(job, watch::channel(false).1).await;
@@ -591,28 +724,48 @@ async fn limits_end_a_phase_and_are_told_as_such() {
     needs_isolation!();
     let package = "[package]\nrun = \"true\"\n";
     // The checkout counts, too.
-    let slow = Place::new(&format!("[build]\nrun = \"echo begun; sleep 600 & sleep 600\"\ntimeout = \"8s\"\n{package}")).await;
+    let slow = Place::new(&format!(
+        "[build]\nrun = \"echo begun; sleep 600 & sleep 600\"\ntimeout = \"8s\"\n{package}"
+    ))
+    .await;
     let build = slow.build().await;
     assert_eq!(build.state, BuildState::TimedOut);
-    assert!(failure(&build).reason.contains("not done after the 8s") && failure(&build).output.contains("begun"), "{build:?}");
+    assert!(
+        failure(&build).reason.contains("not done after the 8s")
+            && failure(&build).output.contains("begun"),
+        "{build:?}"
+    );
     slow.close().await;
 
-    let hungry = Place::new(&format!("[build]\nrun = \"tail /dev/zero\"\nmemory = \"32MiB\"\n{package}")).await;
+    let hungry =
+        Place::new(&format!("[build]\nrun = \"tail /dev/zero\"\nmemory = \"32MiB\"\n{package}"))
+            .await;
     let build = hungry.build().await;
-    assert!(failure(&build).reason.contains("out of memory (limit 32MiB, peak"), "{:?}", failure(&build));
+    assert!(
+        failure(&build).reason.contains("out of memory (limit 32MiB, peak"),
+        "{:?}",
+        failure(&build)
+    );
     hungry.close().await;
 
-    let fat =
-        Place::new(&format!("[build]\nrun = \"head -c 40M /dev/zero > fat; sleep 600\"\ndisk = \"16MiB\"\n{package}")).await;
+    let fat = Place::new(&format!(
+        "[build]\nrun = \"head -c 40M /dev/zero > fat; sleep 600\"\ndisk = \"16MiB\"\n{package}"
+    ))
+    .await;
     let build = fat.build().await;
-    assert!(failure(&build).reason.contains("more than the 16MiB of [build].disk"), "{:?}", failure(&build));
+    assert!(
+        failure(&build).reason.contains("more than the 16MiB of [build].disk"),
+        "{:?}",
+        failure(&build)
+    );
     fat.close().await;
 }
 
 #[tokio::test]
 async fn a_build_is_followed_live_and_canceled() {
     needs_isolation!();
-    let place = Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
+    let place =
+        Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
     let build = place.assign(&place.head());
     assert!(place.attempts.follow(build, 1, 0).is_none());
     let (stop, stopped) = watch::channel(false);
@@ -639,12 +792,16 @@ async fn a_build_is_followed_live_and_canceled() {
 #[tokio::test]
 async fn an_attempt_that_is_not_live_is_killed_and_removed() {
     needs_isolation!();
-    let place = Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
+    let place =
+        Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
     let build = place.assign(&place.head());
     let job = place.job(build);
     let end = AttemptEnd::Lost(LossReason::RunnerSilent);
     // Fenced before it begins.
-    place.state.say(BuildAction::EndAttempt { build, attempt: 1, end: end.clone(), log: None }).unwrap();
+    place
+        .state
+        .say(BuildAction::EndAttempt { build, attempt: 1, end: end.clone(), log: None })
+        .unwrap();
     place.attempts.run(job, watch::channel(false).1).await;
     place.assert_nothing_left();
     // Fenced while it runs, which the next thing that it says reveals.
@@ -718,11 +875,14 @@ async fn without_isolation_it_is_said_loudly() {
 
 /// How often `[build]` ran, by what it left in the artifact.
 fn times_built(place: &Place, build: BuildId) -> usize {
-    let kept = fs::read_to_string(place.root.join(format!("runner/attempts/{build}-1/disk/out/bin/app"))).unwrap();
+    let kept =
+        fs::read_to_string(place.root.join(format!("runner/attempts/{build}-1/disk/out/bin/app")))
+            .unwrap();
     kept.lines().count()
 }
 
-/// The work of [`kill_9_at_any_point_leads_to_the_same_artifact`]: a server that runs the attempt in the folder it is given.
+/// The work of [`kill_9_at_any_point_leads_to_the_same_artifact`]: a server that runs the attempt
+/// in the folder it is given.
 #[tokio::test]
 async fn child() {
     let Some(root) = std::env::var_os("ATTEMPTS_TEST_ROOT") else { return };
@@ -732,7 +892,11 @@ async fn child() {
 
 fn child_command(place: &Place, build: BuildId, crash_at: Option<&str>) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "child", "--test-threads=1"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+        .args(["--exact", "child", "--test-threads=1"])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     command.env("ATTEMPTS_TEST_ROOT", &place.root).env("ATTEMPTS_TEST_BUILD", build.0.to_string());
     match crash_at {
         Some(point) => command.env("SWELL_CRASH_AT", point),
@@ -783,12 +947,24 @@ async fn kill_9_at_any_point_leads_to_the_same_artifact() {
             after.run_to_end(build).await;
         }
         let built = after.state.build(build);
-        assert_eq!((built.state, built.artifact), (BuildState::ReadyToDeploy, Some(expected)), "{point}: {:?}", built.attempts);
+        assert_eq!(
+            (built.state, built.artifact),
+            (BuildState::ReadyToDeploy, Some(expected)),
+            "{point}: {:?}",
+            built.attempts
+        );
         assert_eq!(built.attempts.len(), 1, "{point}");
-        assert!(built.attempts[0].phases.iter().all(|phase| phase.ended_at.is_some()), "{point}: {:?}", built.attempts);
+        assert!(
+            built.attempts[0].phases.iter().all(|phase| phase.ended_at.is_some()),
+            "{point}: {:?}",
+            built.attempts
+        );
         assert_eq!(times_built(&after, build), 1, "{point}: a phase was run twice");
         let log = after.log_text(&built).await;
-        assert!(log.matches("compiling\n").count() == 1 && log.matches("café\n").count() == 1, "{point}: {log}");
+        assert!(
+            log.matches("compiling\n").count() == 1 && log.matches("café\n").count() == 1,
+            "{point}: {log}"
+        );
         after.close().await;
     }
 }
@@ -805,7 +981,11 @@ async fn a_running_phase_survives_its_server_and_is_adopted_or_removed() {
         eventually("the phase runs", || workspace.join("built").exists()).await;
         child.kill().unwrap();
         child.wait().unwrap();
-        assert_ne!(processes_of(place.root.to_str().unwrap()), [] as [String; 0], "the shim died with its server");
+        assert_ne!(
+            processes_of(place.root.to_str().unwrap()),
+            [] as [String; 0],
+            "the shim died with its server"
+        );
         let after = Place::open(&place.root, Level::Full).await;
         assert_eq!(after.attempts.on_disk(), [(build, 1)]);
         if adopt {
@@ -822,7 +1002,11 @@ async fn a_running_phase_survives_its_server_and_is_adopted_or_removed() {
 #[tokio::test]
 async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
     needs_isolation!();
-    let ends = [("canceled", BuildState::Canceled), ("disk", BuildState::BuildFailed), ("a stranger", BuildState::Queued)];
+    let ends = [
+        ("canceled", BuildState::Canceled),
+        ("disk", BuildState::BuildFailed),
+        ("a stranger", BuildState::Queued),
+    ];
     for (why, expected) in ends {
         let place =
             Place::new("[build]\nrun = \"head -c 40M /dev/zero > fat 2>&- || true; touch begun; exec sleep 600\"\ndisk = \"16MiB\"\n[package]\nrun = \"true\"\n")
@@ -836,7 +1020,11 @@ async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
         child.wait().unwrap();
         let shim = place.root.join(format!("runner/attempts/{build}-1/log/002-build"));
         let process = swell_sandbox::shim::read_process(&shim, "shim.pid").unwrap().unwrap();
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(process.pid), nix::sys::signal::Signal::SIGUSR1).unwrap();
+        nix::sys::signal::kill(
+            nix::unistd::Pid::from_raw(process.pid),
+            nix::sys::signal::Signal::SIGUSR1,
+        )
+        .unwrap();
         eventually("it ended", || shim.join("exit.json").exists()).await;
         if why != "disk" {
             fs::remove_file(begun.with_file_name("fat")).unwrap();
@@ -846,11 +1034,16 @@ async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
             after.state.say(BuildAction::Cancel { build, why: None }).unwrap();
         }
         let (_stop, stopped) = watch::channel(why == "canceled");
-        tokio::time::timeout(WAIT_MAX, after.attempts.run(after.job(build), stopped)).await.unwrap();
+        tokio::time::timeout(WAIT_MAX, after.attempts.run(after.job(build), stopped))
+            .await
+            .unwrap();
         let ended = after.state.build(build);
         assert_eq!(ended.state, expected, "{why}: {:?}", ended.attempts);
         if why == "disk" {
-            assert!(failure(&ended).reason.contains("more than the 16MiB of [build].disk"), "{ended:?}");
+            assert!(
+                failure(&ended).reason.contains("more than the 16MiB of [build].disk"),
+                "{ended:?}"
+            );
         }
         after.close().await;
     }
@@ -859,7 +1052,10 @@ async fn a_phase_that_was_stopped_as_its_server_died_is_told_as_what_it_is() {
 #[tokio::test]
 async fn a_clock_that_steps_while_a_phase_runs_costs_the_build_no_time() {
     needs_isolation!();
-    let place = Place::new("[build]\nrun = \"true\"\ntimeout = \"5m\"\n[package]\nrun = \"echo x > $OUT/x\"\n").await;
+    let place = Place::new(
+        "[build]\nrun = \"true\"\ntimeout = \"5m\"\n[package]\nrun = \"echo x > $OUT/x\"\n",
+    )
+    .await;
     let build = place.assign(&place.head());
     let status = child_command(&place, build, Some("attempt::phase_ended")).status().unwrap();
     assert_eq!(status.signal(), Some(9));
@@ -876,26 +1072,30 @@ async fn a_clock_that_steps_while_a_phase_runs_costs_the_build_no_time() {
 #[tokio::test]
 async fn a_killed_shim_loses_the_attempt() {
     needs_isolation!();
-    let place = Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
+    let place =
+        Place::new("[build]\nrun = \"echo begun; sleep 600\"\n[package]\nrun = \"true\"\n").await;
     let build = place.assign(&place.head());
     let (attempts, job) = (place.attempts.clone(), place.job(build));
     let run = tokio::spawn(async move { attempts.run(job, watch::channel(false).1).await });
     let shim = place.root.join(format!("runner/attempts/{build}-1/log/002-build/child.pid"));
     eventually("the phase runs", || shim.exists()).await;
-    let pid: serde_json::Value = serde_json::from_slice(&fs::read(shim.with_file_name("shim.pid")).unwrap()).unwrap();
+    let pid: serde_json::Value =
+        serde_json::from_slice(&fs::read(shim.with_file_name("shim.pid")).unwrap()).unwrap();
     let pid = nix::unistd::Pid::from_raw(pid["pid"].as_i64().unwrap() as i32);
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
     tokio::time::timeout(WAIT_MAX, run).await.unwrap().unwrap();
     let lost = place.state.build(build);
     assert!(
-        matches!(&lost.attempts[0].end, Some(AttemptEnd::Lost(_))) && lost.state == BuildState::Queued,
+        matches!(&lost.attempts[0].end, Some(AttemptEnd::Lost(_)))
+            && lost.state == BuildState::Queued,
         "{:?}",
         lost.attempts
     );
     place.close().await;
 }
 
-/// As an actor that is restarted again and again: the task is dropped at whatever it is doing, and the attempt taken up by the next.
+/// As an actor that is restarted again and again: the task is dropped at whatever it is doing, and
+/// the attempt taken up by the next.
 #[tokio::test]
 async fn an_attempt_that_is_dropped_anywhere_is_taken_up() {
     needs_isolation!();
@@ -905,7 +1105,10 @@ async fn an_attempt_that_is_dropped_anywhere_is_taken_up() {
     let mut drops = 0;
     while place.state.build(build).live_attempt().is_some() {
         let (_stop, stopped) = watch::channel(false);
-        if tokio::time::timeout(max_wait, place.attempts.run(place.job(build), stopped)).await.is_err() {
+        if tokio::time::timeout(max_wait, place.attempts.run(place.job(build), stopped))
+            .await
+            .is_err()
+        {
             drops += 1;
         }
         max_wait += Duration::from_millis(7);
@@ -915,6 +1118,10 @@ async fn an_attempt_that_is_dropped_anywhere_is_taken_up() {
     assert_eq!(built.state, BuildState::ReadyToDeploy, "{:?}", built.attempts);
     assert!(drops > 3 && times_built(&place, build) == 1, "{drops}");
     let log = place.log_text(&built).await;
-    assert_eq!((log.matches("compiling\n").count(), log.matches("café\n").count()), (1, 1), "{log}");
+    assert_eq!(
+        (log.matches("compiling\n").count(), log.matches("café\n").count()),
+        (1, 1),
+        "{log}"
+    );
     place.close().await;
 }

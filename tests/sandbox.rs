@@ -1,4 +1,5 @@
-//! The sandbox and the shim from outside: real containers, real processes, real kills. Needs root, and says so where it is not.
+//! The sandbox and the shim from outside: real containers, real processes, real kills. Needs root,
+//! and says so where it is not.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
@@ -21,8 +22,8 @@ use swell_sandbox::{
     isolation::{self, Level},
     runtime::{self, ShimHandle, ShimRuntime, ShimStatus},
     shim::{
-        Account, Bind, CHILD_PID_FILE, ContainerSpec, ExitRecord, Isolation, Outcome, ProcessSpec, SHIM_PID_FILE, ShimSpec,
-        StopPolicy, read_process, reap,
+        Account, Bind, CHILD_PID_FILE, ContainerSpec, ExitRecord, Isolation, Outcome, ProcessSpec,
+        SHIM_PID_FILE, ShimSpec, StopPolicy, read_process, reap,
     },
     spool::{OutputPolicy, SpoolReader, Stream},
 };
@@ -82,7 +83,8 @@ impl Place {
             ports: vec![],
             read_only: vec![],
             hidden: vec![],
-            writable: [(self.root.path().to_owned(), self.root.path().canonicalize().unwrap())].into(),
+            writable: [(self.root.path().to_owned(), self.root.path().canonicalize().unwrap())]
+                .into(),
             release: None,
             image: None,
         };
@@ -193,11 +195,22 @@ async fn a_container_compiles_and_runs_a_program() {
     let hello = "#include <stdio.h>\nint main(void) { puts(\"hello\"); fputs(\"oops\\n\", stderr); return 3; }\n";
     fs::write(place.workspace().join("hello.c"), hello).unwrap();
     let mut spec = place.container("cc -o hello hello.c && ./hello");
-    spec.limits = Limits { memory_bytes: Some(512 << 20), cpu_cores: Some(2.0), pids: Some(100), nofile: Some(256) };
+    spec.limits = Limits {
+        memory_bytes: Some(512 << 20),
+        cpu_cores: Some(2.0),
+        pids: Some(100),
+        nofile: Some(256),
+    };
     let record = place.run(&spec).await;
     assert_eq!(record.outcome, Outcome::Exited(3), "{}", place.printed(Stream::Stderr));
-    assert_eq!((place.stdout().as_str(), place.printed(Stream::Stderr).as_str()), ("hello\n", "oops\n"));
-    assert!(record.memory_peak_bytes.unwrap() > 1 << 20 && record.cpu_time.unwrap().0 > 0, "{record:?}");
+    assert_eq!(
+        (place.stdout().as_str(), place.printed(Stream::Stderr).as_str()),
+        ("hello\n", "oops\n")
+    );
+    assert!(
+        record.memory_peak_bytes.unwrap() > 1 << 20 && record.cpu_time.unwrap().0 > 0,
+        "{record:?}"
+    );
     assert!(!record.oom_killed && !record.timed_out && !record.stopped, "{record:?}");
     assert!(place.workspace().join("hello").exists());
 }
@@ -261,17 +274,29 @@ async fn the_sandbox_is_closed() {
     has("Seccomp:\t2");
     has("Groups:");
     // The shim has turned huge pages off for itself alone.
-    fs::read_to_string("/proc/self/status").unwrap().lines().filter(|line| line.starts_with("THP_enabled")).for_each(has);
+    fs::read_to_string("/proc/self/status")
+        .unwrap()
+        .lines()
+        .filter(|line| line.starts_with("THP_enabled"))
+        .for_each(has);
     has("uid: 1000 host: build map: 0 99000 65535");
     has("unshare: unshare failed: Operation not permitted");
-    assert!(printed.contains("personality"), "randomisation was not refused by the filter: {printed}");
+    assert!(
+        printed.contains("personality"),
+        "randomisation was not refused by the filter: {printed}"
+    );
     has("told");
     has("done");
-    for bad in ["visible", "written", "kcore", "keys", "made", "off", "mounted", "groundswell-host-file"] {
+    for bad in
+        ["visible", "written", "kcore", "keys", "made", "off", "mounted", "groundswell-host-file"]
+    {
         assert!(!printed.contains(bad), "`{bad}` in:\n{printed}");
     }
     let devices = lines.iter().find(|line| line.contains("urandom")).unwrap();
-    assert!(["sda", "vda", "mem", "kmsg", "kvm", "loop0"].iter().all(|name| !devices.contains(name)), "{devices}");
+    assert!(
+        ["sda", "vda", "mem", "kmsg", "kvm", "loop0"].iter().all(|name| !devices.contains(name)),
+        "{devices}"
+    );
 }
 
 #[tokio::test]
@@ -309,11 +334,21 @@ async fn root_inside_is_nobody_outside() {
     let place = Place::new();
     fs::write(place.workspace().join("given"), "x").unwrap();
     std::os::unix::fs::symlink("/etc/passwd", place.workspace().join("link")).unwrap();
-    let record = place.run(&place.container("id -u; rm given && touch made && [ -O made ] && cat /proc/self/uid_map")).await;
+    let record =
+        place
+            .run(&place.container(
+                "id -u; rm given && touch made && [ -O made ] && cat /proc/self/uid_map",
+            ))
+            .await;
     assert_eq!(record.outcome, Outcome::Exited(0), "{}", place.printed(Stream::Stderr));
-    let made = std::os::unix::fs::MetadataExt::uid(&fs::metadata(place.workspace().join("made")).unwrap());
+    let made =
+        std::os::unix::fs::MetadataExt::uid(&fs::metadata(place.workspace().join("made")).unwrap());
     assert_eq!(made, ContainerSpec::ID_BASE);
-    assert_eq!(std::os::unix::fs::MetadataExt::uid(&fs::metadata("/etc/passwd").unwrap()), 0, "a link was followed");
+    assert_eq!(
+        std::os::unix::fs::MetadataExt::uid(&fs::metadata("/etc/passwd").unwrap()),
+        0,
+        "a link was followed"
+    );
 }
 
 #[tokio::test]
@@ -335,7 +370,8 @@ async fn an_out_of_memory_kill_is_told_with_its_peak() {
     for kind in ["container", "process"] {
         let place = Place::new();
         let script = "perl -e 'my $x = \"x\" x (300 << 20); print length $x'";
-        let mut spec = if kind == "container" { place.container(script) } else { place.process(None, script) };
+        let mut spec =
+            if kind == "container" { place.container(script) } else { place.process(None, script) };
         spec.limits.memory_bytes = Some(64 << 20);
         let record = place.run(&spec).await;
         assert!(record.oom_killed, "{kind}: {record:?}");
@@ -363,9 +399,13 @@ async fn the_time_limit_kills_daemonised_children_too() {
     needs_isolation!();
     for kind in ["container", "process", "bare"] {
         let place = Place::new();
-        let mark = format!("31{}", 1_000_000 + place.root.path().as_os_str().len() as u32 * 7 + std::process::id());
+        let mark = format!(
+            "31{}",
+            1_000_000 + place.root.path().as_os_str().len() as u32 * 7 + std::process::id()
+        );
         // Double fork and a session of its own, output closed: nothing holds it to its starter.
-        let script = format!("setsid sh -c 'sleep {mark} >/dev/null 2>&1 & echo daemon'; sleep 600");
+        let script =
+            format!("setsid sh -c 'sleep {mark} >/dev/null 2>&1 & echo daemon'; sleep 600");
         let mut spec = match kind {
             "container" => place.container(&script),
             "process" => place.process(None, &script),
@@ -424,7 +464,10 @@ async fn a_polite_stop_lets_the_command_finish_and_a_deaf_one_is_killed() {
     place.wait_for("up").await;
     shim.stop().unwrap();
     let record = shim.wait().await.unwrap().unwrap();
-    assert_eq!((record.outcome, record.stopped, record.timed_out), (Outcome::Signaled(9), true, false));
+    assert_eq!(
+        (record.outcome, record.stopped, record.timed_out),
+        (Outcome::Signaled(9), true, false)
+    );
 }
 
 #[tokio::test]
@@ -432,7 +475,8 @@ async fn end_by_a_real_time_signal_is_recorded() {
     needs_isolation!();
     for is_bare in [true, false] {
         let (place, script) = (Place::new(), "kill -34 $$");
-        let spec = if is_bare { place.spec(Isolation::Bare, script) } else { place.process(None, script) };
+        let spec =
+            if is_bare { place.spec(Isolation::Bare, script) } else { place.process(None, script) };
         assert_eq!(place.run(&spec).await.outcome, Outcome::Signaled(34), "bare: {is_bare}");
     }
 }
@@ -516,14 +560,23 @@ async fn a_shim_killed_at_any_step_leaves_nothing_after_reap() {
                 .spawn()
                 .unwrap();
             let status = child.wait().unwrap();
-            assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(9), "{kind} {point}");
+            assert_eq!(
+                std::os::unix::process::ExitStatusExt::signal(&status),
+                Some(9),
+                "{kind} {point}"
+            );
             runtime::clear(&dir).await.unwrap();
             place.assert_nothing_left();
-            assert!(fs::read_dir(&dir).unwrap().all(|entry| !entry.unwrap().path().is_dir()), "{kind} {point}");
+            assert!(
+                fs::read_dir(&dir).unwrap().all(|entry| !entry.unwrap().path().is_dir()),
+                "{kind} {point}"
+            );
             let status = runtime::status(&dir).await.unwrap();
             let told = match point {
                 "before_pid" => status == ShimStatus::NotStarted,
-                "after_exit_record" | "before_cleanup" | "after_cleanup" => matches!(status, ShimStatus::Exited(_)),
+                "after_exit_record" | "before_cleanup" | "after_cleanup" => {
+                    matches!(status, ShimStatus::Exited(_))
+                }
                 _ => status == ShimStatus::Vanished,
             };
             assert!(told, "{kind} {point}: {status:?}");
@@ -537,11 +590,13 @@ async fn a_shim_outlives_its_parent_and_is_adopted() {
     let place = Place::new();
     let dir = place.dir();
     fs::create_dir(&dir).unwrap();
-    let spec = place.process(None, "echo up; while [ ! -e /proc/self/nothing ]; do sleep 0.05; done");
+    let spec =
+        place.process(None, "echo up; while [ ! -e /proc/self/nothing ]; do sleep 0.05; done");
     swell_sandbox::shim::write_spec(&dir, &spec).unwrap();
     // The parent is killed with its whole process group, as a terminal or a supervisor would.
     let script = format!("'{SWELL}' shim '{}' & wait", dir.display());
-    let mut parent = Command::new("setsid").args(["sh", "-c", &script]).stdout(Stdio::null()).spawn().unwrap();
+    let mut parent =
+        Command::new("setsid").args(["sh", "-c", &script]).stdout(Stdio::null()).spawn().unwrap();
     place.wait_for("up").await;
     nix::sys::signal::killpg(Pid::from_raw(parent.id() as i32), Signal::SIGKILL).unwrap();
     parent.wait().unwrap();
@@ -550,7 +605,10 @@ async fn a_shim_outlives_its_parent_and_is_adopted() {
     assert!(command.is_alive());
     // A second shim in the same folder is refused, and harms nothing.
     let second = Command::new(SWELL).args(["shim".as_ref(), dir.as_os_str()]).output().unwrap();
-    assert!(!second.status.success() && String::from_utf8_lossy(&second.stdout).contains("another shim runs"));
+    assert!(
+        !second.status.success()
+            && String::from_utf8_lossy(&second.stdout).contains("another shim runs")
+    );
     assert!(command.is_alive());
     shim.stop().unwrap();
     let record = shim.wait().await.unwrap().unwrap();
@@ -574,12 +632,17 @@ async fn how_a_command_ended_is_kept_although_it_filled_the_disk() {
     needs_isolation!();
     let place = Place::new();
     let disk = place.workspace();
-    let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=1m", "tmpfs"]).arg(&disk).status().unwrap();
+    let mounted = Command::new("mount")
+        .args(["-t", "tmpfs", "-o", "size=1m", "tmpfs"])
+        .arg(&disk)
+        .status()
+        .unwrap();
     assert!(mounted.success());
     let disk = SmallDisk(disk);
     let dir = disk.0.join("shim");
     let fill = format!("head -c 10m /dev/zero > '{}'; exit 3", disk.0.join("fill").display());
-    let shim = ShimRuntime::with_executable(SWELL).start(&dir, &place.process(None, &fill)).await.unwrap();
+    let shim =
+        ShimRuntime::with_executable(SWELL).start(&dir, &place.process(None, &fill)).await.unwrap();
     let record = tokio::time::timeout(WAIT_MAX, shim.wait()).await.unwrap().unwrap();
     assert_eq!(record.map(|record| record.outcome), Some(Outcome::Exited(3)));
     assert!(runtime::is_disk_full(&dir));
@@ -596,19 +659,30 @@ async fn an_instance_runs_as_its_user_within_its_limits() {
     let mut spec = place.process(Some("nobody"), script);
     spec.env.insert("SECRET".into(), "s3".into());
     spec.cwd = "/usr".into();
-    spec.limits = Limits { memory_bytes: Some(64 << 20), cpu_cores: Some(0.5), pids: Some(20), nofile: Some(99) };
+    spec.limits = Limits {
+        memory_bytes: Some(64 << 20),
+        cpu_cores: Some(0.5),
+        pids: Some(20),
+        nofile: Some(99),
+    };
     spec.output = OutputPolicy::Rotate { file_bytes: 64 << 10 };
     let shim = place.start(&spec).await;
     place.wait_for("up").await;
     let printed = place.stdout();
     let lines = printed.lines().collect::<Vec<_>>();
     assert_eq!(&lines[..4], ["nobody", "65534", "99", "s3"], "{printed}");
-    assert!(lines[4].starts_with("HOME LOGNAME PATH PWD SECRET") && !lines[4].contains("CARGO"), "{printed}");
+    assert!(
+        lines[4].starts_with("HOME LOGNAME PATH PWD SECRET") && !lines[4].contains("CARGO"),
+        "{printed}"
+    );
     assert!(lines.contains(&"NoNewPrivs:\t1") && lines.contains(&"/usr"), "{printed}");
     assert!(printed.contains(&place.cgroup), "{printed}");
     if Path::new("/sys/fs/cgroup/pids").exists() {
-        let pids = fs::read_to_string(format!("/sys/fs/cgroup/pids{}/pids.max", place.cgroup)).unwrap();
-        let quota = fs::read_to_string(format!("/sys/fs/cgroup/cpu{}/cpu.cfs_quota_us", place.cgroup)).unwrap();
+        let pids =
+            fs::read_to_string(format!("/sys/fs/cgroup/pids{}/pids.max", place.cgroup)).unwrap();
+        let quota =
+            fs::read_to_string(format!("/sys/fs/cgroup/cpu{}/cpu.cfs_quota_us", place.cgroup))
+                .unwrap();
         assert_eq!((pids.trim(), quota.trim()), ("20", "50000"));
     }
     let adopted = runtime::adopt(&place.dir()).await.unwrap().unwrap();
@@ -629,7 +703,14 @@ async fn what_runs_already_is_neither_replaced_nor_harmed() {
     assert!(matches!(same_folder, Err(runtime::RuntimeError::Used(_))), "{same_folder:?}");
     // Another folder, by mistake the same control group.
     let other = place.root.path().join("other");
-    let record = runtime.start(&other, &place.process(None, "true")).await.unwrap().wait().await.unwrap().unwrap();
+    let record = runtime
+        .start(&other, &place.process(None, "true"))
+        .await
+        .unwrap()
+        .wait()
+        .await
+        .unwrap()
+        .unwrap();
     let Outcome::Failed(failure) = record.outcome else { panic!("{record:?}") };
     assert!(failure.why.contains("in use"), "{failure:?}");
     runtime::clear(&other).await.unwrap();
@@ -649,7 +730,11 @@ async fn what_cannot_start_says_why_and_what_to_do() {
             |place| with(place.container(""), |s| s.command = vec!["no-such-tool".into()]),
             "not found",
         ),
-        ("no such command", |place| with(place.process(None, ""), |s| s.command = vec!["no-such-tool".into()]), "not in PATH"),
+        (
+            "no such command",
+            |place| with(place.process(None, ""), |s| s.command = vec!["no-such-tool".into()]),
+            "not in PATH",
+        ),
         ("no such user", |place| place.process(Some("no-such-user"), "true"), "no such user"),
         (
             "no such folder",
@@ -658,7 +743,9 @@ async fn what_cannot_start_says_why_and_what_to_do() {
         ),
         (
             "no such source",
-            |place| place.spec(Isolation::Container(ContainerSpec::host("/no/such/workspace")), "true"),
+            |place| {
+                place.spec(Isolation::Container(ContainerSpec::host("/no/such/workspace")), "true")
+            },
             "/no/such/workspace",
         ),
     ];
@@ -666,7 +753,10 @@ async fn what_cannot_start_says_why_and_what_to_do() {
         let place = Place::new();
         let record = place.run(&spec(&place)).await;
         let Outcome::Failed(failure) = record.outcome else { panic!("{what}: {record:?}") };
-        assert!(failure.why.contains(expected) && !failure.way_out.is_empty(), "{what}: {failure:?}");
+        assert!(
+            failure.why.contains(expected) && !failure.way_out.is_empty(),
+            "{what}: {failure:?}"
+        );
     }
 }
 

@@ -1,8 +1,10 @@
-//! What applying one command costs as the fleet grows: records read, bytes written and time, at 1,000, 10,000 and 50,000 targets.
+//! What applying one command costs as the fleet grows: records read, bytes written and time, at
+//! 1,000, 10,000 and 50,000 targets.
 //!
-//! State is in RocksDB. The time is that of the rules with their reads; writing the batch follows from the bytes. First the fleet grows around
-//! an environment that stays as it is, and nothing may cost more. Then the environment grows with the fleet, and the steps that check a whole
-//! rollout may cost no more for each target (docs/adr/0010-what-the-steps-of-a-rollout-read.md).
+//! State is in RocksDB. The time is that of the rules with their reads; writing the batch follows
+//! from the bytes. First the fleet grows around an environment that stays as it is, and nothing may
+//! cost more. Then the environment grows with the fleet, and the steps that check a whole rollout
+//! may cost no more for each target (docs/adr/0010-what-the-steps-of-a-rollout-read.md).
 
 mod commands;
 pub mod world;
@@ -26,7 +28,8 @@ const SIZES: [u32; 3] = [1_000, 10_000, 50_000];
 /// How often each command is applied to the same state.
 const ROUNDS: usize = 101;
 
-/// How much longer a command may take and count as flat: a lookup in a larger table takes a few more steps.
+/// How much longer a command may take and count as flat: a lookup in a larger table takes a few
+/// more steps.
 const FLAT: f64 = 1.5;
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
@@ -39,24 +42,44 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     tokio::task::spawn_blocking(both).await.context("a measurement panicked")?
 }
 
-/// Applies every command to clusters of these sizes of fleet and environment, and reports each beside the first.
+/// Applies every command to clusters of these sizes of fleet and environment, and reports each
+/// beside the first.
 fn measure<const N: usize>(report: &Report, sizes: [(u32, u32); N], rounds: usize) -> Result<()> {
-    let mut worlds = sizes.iter().map(|(fleet, members)| World::new(*fleet, *members)).collect::<Result<Vec<_>>>()?;
+    let mut worlds = sizes
+        .iter()
+        .map(|(fleet, members)| World::new(*fleet, *members))
+        .collect::<Result<Vec<_>>>()?;
     for (name, growth, prepare) in COMMANDS {
         let actions = worlds.iter_mut().map(prepare).collect::<Result<Vec<_>>>().context(*name)?;
         let (smallest, its_action) = (&worlds[0], &actions[0]);
         for (world, action) in worlds.iter().zip(&actions).skip(1) {
-            let round = |_| Ok(Paired { ours: ms(world.time(action)?) * 1000.0, peer: ms(smallest.time(its_action)?) * 1000.0 });
+            let round = |_| {
+                Ok(Paired {
+                    ours: ms(world.time(action)?) * 1000.0,
+                    peer: ms(smallest.time(its_action)?) * 1000.0,
+                })
+            };
             let times = (0..rounds).map(round).collect::<Result<Vec<_>>>().context(*name)?;
-            let [ours, peer] = [world.count(action)?, smallest.count(its_action)?]
-                .map(|counts| format!("{} read, {} B written", counts.gets + counts.scanned_records, counts.written_bytes));
+            let [ours, peer] = [world.count(action)?, smallest.count(its_action)?].map(|counts| {
+                format!(
+                    "{} read, {} B written",
+                    counts.gets + counts.scanned_records,
+                    counts.written_bytes
+                )
+            });
             let factor = match growth {
                 Growth::None => 1,
                 Growth::Environment => world.members / smallest.members,
             };
             let case = format!("{name}, {} of {} targets", world.members, world.fleet);
             let note = format!("{ours}; at {}: {peer}", smallest.fleet);
-            report.compared(&case, &times, "µs", Some(Goal::MaxRatio(FLAT * f64::from(factor))), &note)?;
+            report.compared(
+                &case,
+                &times,
+                "µs",
+                Some(Goal::MaxRatio(FLAT * f64::from(factor))),
+                &note,
+            )?;
         }
         for (world, action) in worlds.iter_mut().zip(actions) {
             world.apply(action)?;

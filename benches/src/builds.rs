@@ -1,7 +1,8 @@
-//! 500 builds a minute on three servers for ten minutes: how long each waits until its runner knows of it, and whether memory grows.
+//! 500 builds a minute on three servers for ten minutes: how long each waits until its runner knows
+//! of it, and whether memory grows.
 //!
-//! Builds are requested at all servers in turn, and each server has a simulated runner. Where a build leaves fewer than 20 events, further
-//! commands make up for the rest.
+//! Builds are requested at all servers in turn, and each server has a simulated runner. Where a
+//! build leaves fewer than 20 events, further commands make up for the rest.
 
 mod runner;
 
@@ -73,7 +74,8 @@ async fn measure(cluster: &Cluster, built: &Built, count: usize, report: &Report
     build(cluster, built, count, 0).await?;
     let events = cluster.figure(leader, "events").await? - before;
 
-    let (mut ticks, mut numbers, mut running) = (interval(BUILD_EVERY), 0..count, FuturesUnordered::new());
+    let (mut ticks, mut numbers, mut running) =
+        (interval(BUILD_EVERY), 0..count, FuturesUnordered::new());
     let (mut delays, mut memory) = (Vec::new(), Vec::new());
     while delays.len() < count {
         tokio::select! {
@@ -84,21 +86,45 @@ async fn measure(cluster: &Cluster, built: &Built, count: usize, report: &Report
             Some(delay) = running.next() => delays.push(delay?),
         }
     }
-    let note =
-        format!("{count} builds at 500 a minute, simulated runners; {events} events each, filled up to {EVENTS_PER_BUILD}");
-    for (name, percent, goal) in [("median", 50.0, None), ("99th percentile", 99.0, Some(Goal::Max(1000.0)))] {
+    let note = format!(
+        "{count} builds at 500 a minute, simulated runners; {events} events each, filled up to {EVENTS_PER_BUILD}"
+    );
+    for (name, percent, goal) in
+        [("median", 50.0, None), ("99th percentile", 99.0, Some(Goal::Max(1000.0)))]
+    {
         let delay = percentile(&mut delays, percent).context("no build was measured")?;
-        report.alone(&format!("request until a runner has the build, {name}"), &[ms(delay)], "ms", goal, &note)?;
+        report.alone(
+            &format!("request until a runner has the build, {name}"),
+            &[ms(delay)],
+            "ms",
+            goal,
+            &note,
+        )?;
     }
     let tenths: Vec<f64> = memory.chunks(count / 10).filter_map(median).collect();
-    let (note, end) = (format!("beside the sixth; each tenth: {tenths:.0?}"), Paired { ours: tenths[9], peer: tenths[5] });
-    report.compared("the leader's heap in the last tenth of the run", &[end], "MiB", Some(Goal::MaxRatio(1.1)), &note)
+    let (note, end) = (
+        format!("beside the sixth; each tenth: {tenths:.0?}"),
+        Paired { ours: tenths[9], peer: tenths[5] },
+    );
+    report.compared(
+        "the leader's heap in the last tenth of the run",
+        &[end],
+        "MiB",
+        Some(Goal::MaxRatio(1.1)),
+        &note,
+    )
 }
 
 /// Requests a build and waits until it has succeeded. Returns the time until its runner had it.
-async fn build(cluster: &Cluster, built: &Built, number: usize, further_events: u64) -> Result<Duration> {
+async fn build(
+    cluster: &Cluster,
+    built: &Built,
+    number: usize,
+    further_events: u64,
+) -> Result<Duration> {
     let mut connection = cluster.servers[number % SERVERS].api()?.connect().await?;
-    let request = json!({ "pipeline": pipeline(number), "commit": format!("{:040x}", fastrand::u128(..)) });
+    let request =
+        json!({ "pipeline": pipeline(number), "commit": format!("{:040x}", fastrand::u128(..)) });
     let requested = Instant::now();
     let build = connection.json(Method::POST, "/v1/builds", Some(&request)).await?;
     let id = build["id"].as_str().context("a build without an id")?;

@@ -1,7 +1,9 @@
-//! Caches of builds: restoring 10 GiB beside 100 MiB, a rebuild of unchanged inputs, and the hit rate over a real history.
+//! Caches of builds: restoring 10 GiB beside 100 MiB, a rebuild of unchanged inputs, and the hit
+//! rate over a real history.
 //!
-//! `SWELL_BENCH_HISTORY` names a git repository, and `SWELL_BENCH_LOCK_FILE` its lock file unless that is `Cargo.lock`. Its newest commits
-//! are pushed one by one with a pipeline file added. None of their code runs: the cache holds a copy of the lock file.
+//! `SWELL_BENCH_HISTORY` names a git repository, and `SWELL_BENCH_LOCK_FILE` its lock file unless
+//! that is `Cargo.lock`. Its newest commits are pushed one by one with a pipeline file added. None
+//! of their code runs: the cache holds a copy of the lock file.
 //!
 //! Needs 40 GiB of free disk.
 
@@ -40,23 +42,36 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let git = installed("git", "git")?;
     report.versions(&[("git", version(&git, &["--version"]).await?)]);
     let history = env::var_os("SWELL_BENCH_HISTORY").map(fs::canonicalize).transpose();
-    let (history, folder) = (history.context("failed to find the folder of SWELL_BENCH_HISTORY")?, folder()?);
-    let server = Server::start_with(setup, &["--runner", "--runner-config", "/dev/null", "--cache-size", "40GiB"]).await?;
+    let (history, folder) =
+        (history.context("failed to find the folder of SWELL_BENCH_HISTORY")?, folder()?);
+    let server = Server::start_with(
+        setup,
+        &["--runner", "--runner-config", "/dev/null", "--cache-size", "40GiB"],
+    )
+    .await?;
     let project = |name| Project::create(&server, &git, folder.path(), name);
     // First, so that a history that will not do is noticed at once.
     match history {
         Some(history) => replay(setup, &report, project("history").await?, &history).await?,
-        None => eprintln!("the hit rate is NOT measured: set SWELL_BENCH_HISTORY to a git repository with a lock file"),
+        None => eprintln!(
+            "the hit rate is NOT measured: set SWELL_BENCH_HISTORY to a git repository with a lock file"
+        ),
     }
     restore(setup, &report, project("large").await?, project("small").await?).await?;
     server.stop().await
 }
 
-async fn restore(setup: &Setup, report: &Report, mut large: Project<'_>, mut small: Project<'_>) -> Result<()> {
+async fn restore(
+    setup: &Setup,
+    report: &Report,
+    mut large: Project<'_>,
+    mut small: Project<'_>,
+) -> Result<()> {
     let (large_mib, small_mib) = if setup.quick { (20, 1) } else { (10 << 10, 100) };
     // Text of random digits compresses to half, as packages do.
     let fill = |mib: u32| {
-        let write = format!("basenc --base16 /dev/urandom | head -c {mib}M | split -a 5 -b 128K - deps/");
+        let write =
+            format!("basenc --base16 /dev/urandom | head -c {mib}M | split -a 5 -b 128K - deps/");
         format!("mkdir deps; {write}")
     };
     let first = large.build("lock", &fill(large_mib)).await?;
@@ -64,8 +79,10 @@ async fn restore(setup: &Setup, report: &Report, mut large: Project<'_>, mut sma
     let (mut restores, mut builds, mut unchanged) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..setup.rounds(ROUNDS) {
         let script = format!("test -s deps/aaaaa # {round}");
-        // Each follows a build that leaves nothing to clear away, so that neither pays for the other.
-        let (ours, again) = (large.build("lock", &script).await?, large.build("lock", &script).await?);
+        // Each follows a build that leaves nothing to clear away, so that neither pays for the
+        // other.
+        let (ours, again) =
+            (large.build("lock", &script).await?, large.build("lock", &script).await?);
         let peer = small.build("lock", &script).await?;
         small.build("lock", &script).await?;
         let checkout = |build: &Value| span(&build["attempts"][0]["phases"][0], "started_at");
@@ -74,22 +91,54 @@ async fn restore(setup: &Setup, report: &Report, mut large: Project<'_>, mut sma
         ensure!(again["unchanged_since"] == ours["id"], "the same tree was built again: {again}");
         unchanged.push(span(&again, "created_at")?);
     }
-    let (case, note) = (format!("checkout with {large_mib} MiB of cache"), format!("beside {small_mib} MiB; both on the runner"));
+    let (case, note) = (
+        format!("checkout with {large_mib} MiB of cache"),
+        format!("beside {small_mib} MiB; both on the runner"),
+    );
     report.compared(&case, &restores, "ms", Some(Goal::MaxRatio(1.2)), &note)?;
     report.compared("the whole build", &builds, "ms", Some(Goal::MaxRatio(1.2)), &note)?;
-    report.alone("push accepted to release, inputs unchanged", &unchanged, "ms", Some(Goal::Max(1000.0)), "")?;
-    report.alone("the build that makes and saves the large cache", &[span(&first, "created_at")? / 1000.0], "s", None, "")?;
+    report.alone(
+        "push accepted to release, inputs unchanged",
+        &unchanged,
+        "ms",
+        Some(Goal::Max(1000.0)),
+        "",
+    )?;
+    report.alone(
+        "the build that makes and saves the large cache",
+        &[span(&first, "created_at")? / 1000.0],
+        "s",
+        None,
+        "",
+    )?;
     fs::remove_dir_all(large.server.data().join("runner/caches"))?;
     let cold = large.build("lock", "test -s deps/aaaaa").await?;
-    report.alone("a build on a runner that must fetch it first", &[span(&cold, "created_at")? / 1000.0], "s", None, "")
+    report.alone(
+        "a build on a runner that must fetch it first",
+        &[span(&cold, "created_at")? / 1000.0],
+        "s",
+        None,
+        "",
+    )
 }
 
-async fn replay(setup: &Setup, report: &Report, mut project: Project<'_>, history: &Path) -> Result<()> {
+async fn replay(
+    setup: &Setup,
+    report: &Report,
+    mut project: Project<'_>,
+    history: &Path,
+) -> Result<()> {
     let lock = env::var("SWELL_BENCH_LOCK_FILE").unwrap_or_else(|_| "Cargo.lock".to_owned());
     let (commits, mut results) = (if setup.quick { 5 } else { COMMITS }, Vec::new());
     project.git(&["fetch", "--quiet", "--no-tags", &history.to_string_lossy(), "HEAD"]).await?;
-    let oldest = project.git(&["cat-file", "-e", &format!("FETCH_HEAD~{}:{lock}", commits - 1)]).await;
-    oldest.with_context(|| format!("{} must be a complete clone whose last {commits} commits have {lock}", history.display()))?;
+    let oldest =
+        project.git(&["cat-file", "-e", &format!("FETCH_HEAD~{}:{lock}", commits - 1)]).await;
+    oldest.with_context(|| {
+        format!(
+            "{} must be a complete clone whose last {commits} commits have {lock}",
+            history.display()
+        )
+    })?;
     let script = format!("mkdir -p deps; cp {lock} deps/lock");
     for back in (0..commits).rev() {
         project.git(&["read-tree", "-u", "--reset", &format!("FETCH_HEAD~{back}")]).await?;
@@ -106,9 +155,21 @@ async fn replay(setup: &Setup, report: &Report, mut project: Project<'_>, histor
         count("miss")
     );
     let share = |builds: usize| [100.0 * builds as f64 / results.len() as f64];
-    report.alone("hit rate over a real history", &share(count("hit")), "%", Some(Goal::Min(80.0)), &note)?;
+    report.alone(
+        "hit rate over a real history",
+        &share(count("hit")),
+        "%",
+        Some(Goal::Min(80.0)),
+        &note,
+    )?;
     let note = "on one branch all but the first build, whatever the history";
-    report.alone("the same with fallbacks", &share(count("hit") + count("fallback")), "%", None, note)
+    report.alone(
+        "the same with fallbacks",
+        &share(count("hit") + count("fallback")),
+        "%",
+        None,
+        note,
+    )
 }
 
 /// Milliseconds from the time `start` of a record to its end.
@@ -128,9 +189,18 @@ struct Project<'a> {
 }
 
 impl<'a> Project<'a> {
-    async fn create(server: &'a Server, program: &'a Path, parent: &Path, name: &'static str) -> Result<Self> {
+    async fn create(
+        server: &'a Server,
+        program: &'a Path,
+        parent: &Path,
+        name: &'static str,
+    ) -> Result<Self> {
         server.create_pipeline(name).await?;
-        let url = format!("http://bench:{}@{}/git/{name}", server.create_token(Role::Developer, name).await?, server.listen);
+        let url = format!(
+            "http://bench:{}@{}/git/{name}",
+            server.create_token(Role::Developer, name).await?,
+            server.listen
+        );
         run_git(program, parent, &["init", "--quiet", "--initial-branch=main", name]).await?;
         fs::write(parent.join(name).join("lock"), name)?;
         Ok(Self { server, program, name, folder: parent.join(name), url, last_build: Value::Null })
@@ -143,14 +213,19 @@ impl<'a> Project<'a> {
     /// Pushes the folder with a pipeline file, and returns its build once that has succeeded.
     async fn build(&mut self, lock: &str, script: &str) -> Result<Value> {
         let cache = format!("[[cache]]\nkey = ['{lock}']\npaths = ['deps']");
-        let file = format!("[build]\nrun = '{script}'\ndisk = '12GiB'\n{cache}\n[package]\nrun = 'cp swell.toml $OUT'\n");
+        let file = format!(
+            "[build]\nrun = '{script}'\ndisk = '12GiB'\n{cache}\n[package]\nrun = 'cp swell.toml $OUT'\n"
+        );
         fs::write(self.folder.join("swell.toml"), file)?;
         self.git(&["add", "--all"]).await?;
         self.git(&["commit", "--quiet", "--allow-empty", "--message", "next"]).await?;
         self.git(&["push", "--quiet", &self.url, "main"]).await?;
-        let (mut connection, deadline) = (self.server.api()?.connect().await?, Instant::now() + WAIT_MAX);
+        let (mut connection, deadline) =
+            (self.server.api()?.connect().await?, Instant::now() + WAIT_MAX);
         loop {
-            let page = connection.json(Method::GET, &format!("/v1/builds?pipeline={}&limit=1", self.name), None).await?;
+            let page = connection
+                .json(Method::GET, &format!("/v1/builds?pipeline={}&limit=1", self.name), None)
+                .await?;
             let build = &page["items"][0];
             if build["ended"] == true && build["id"] != self.last_build {
                 ensure!(build["state"] == "ready-to-deploy", "a build failed: {build}");

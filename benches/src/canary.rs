@@ -1,5 +1,6 @@
-//! What a bad release costs its users with the default settings, on two real targets: requests that fail until the traffic is back, and
-//! the time that `swell rollback` takes to reach them. The service is the one of the system tests.
+//! What a bad release costs its users with the default settings, on two real targets: requests that
+//! fail until the traffic is back, and the time that `swell rollback` takes to reach them. The
+//! service is the one of the system tests.
 
 use std::{
     fs,
@@ -50,15 +51,24 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
 async fn measure(setup: &Setup, report: &Report, cluster: &mut Cluster) -> Result<()> {
     let rounds = setup.rounds(ROUNDS);
     cluster.deploy(0.0, "bake = \"0s\"", "deployed").await?;
-    for (case, failing, rate, most) in [("half of its requests fail", 0.5, 100, 25.0), ("every request fails", 1.0, 1000, 50.0)] {
+    for (case, failing, rate, most) in
+        [("half of its requests fail", 0.5, 100, 25.0), ("every request fails", 1.0, 1000, 50.0)]
+    {
         let (users, mut failed) = (Users::start(cluster.gateway, rate), Vec::new());
         for _ in 0..rounds {
             let before = users.met().failed;
             cluster.deploy(failing, "", "rolled-back").await?;
             failed.push((users.met().failed - before) as f64);
         }
-        let case = format!("failed requests until the traffic is back: {case}, {rate} requests a second");
-        report.alone(&case, &failed, "requests", Some(Goal::Max(most)), &format!("each run: {failed:?}"))?;
+        let case =
+            format!("failed requests until the traffic is back: {case}, {rate} requests a second");
+        report.alone(
+            &case,
+            &failed,
+            "requests",
+            Some(Goal::Max(most)),
+            &format!("each run: {failed:?}"),
+        )?;
     }
     let (users, mut times) = (Users::start(cluster.gateway, 1000), Vec::new());
     for _ in 0..rounds {
@@ -96,29 +106,63 @@ impl Cluster {
         fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
         let mut command = swell(&setup.swell);
         command
-            .args(["dev", "--agents=2", "--first-port=30000", "--gateway-admin=127.0.0.1:0", "--data"])
+            .args([
+                "dev",
+                "--agents=2",
+                "--first-port=30000",
+                "--gateway-admin=127.0.0.1:0",
+                "--data",
+            ])
             .arg(folder.path().join("data"));
-        command.arg(format!("--listen={server}")).arg(format!("--gateway={gateway}")).env("HOME", folder.path());
+        command
+            .arg(format!("--listen={server}"))
+            .arg(format!("--gateway={gateway}"))
+            .env("HOME", folder.path());
         let mut process = Process::start("swell dev", command, &folder.path().join("dev.log"))?;
         process.listens(gateway).await?;
-        let token = fs::read_to_string(folder.path().join("data/server/tokens/admin"))?.trim().to_owned();
-        let cluster = Self { process, program: setup.swell.clone(), api: Api { server, token }, gateway, versions: 0, folder };
-        for line in ["env create production", "repo create shop", "pipeline create shop --repo shop"] {
+        let token =
+            fs::read_to_string(folder.path().join("data/server/tokens/admin"))?.trim().to_owned();
+        let cluster = Self {
+            process,
+            program: setup.swell.clone(),
+            api: Api { server, token },
+            gateway,
+            versions: 0,
+            folder,
+        };
+        for line in
+            ["env create production", "repo create shop", "pipeline create shop --repo shop"]
+        {
             cluster.swell(&Vec::from_iter(line.split(' '))).await?;
         }
-        cluster.wait_for("/v1/targets", |targets| targets["items"][1]["state"] == "connected").await?;
+        cluster
+            .wait_for("/v1/targets", |targets| targets["items"][1]["state"] == "connected")
+            .await?;
         Ok(cluster)
     }
 
     async fn swell(&self, arguments: &[&str]) -> Result<()> {
         let mut command = swell(&self.program);
-        command.env("SWELL_ADDR", format!("http://{}", self.api.server)).env("SWELL_TOKEN", &self.api.token);
-        let output = command.env("HOME", self.folder.path()).current_dir(self.folder.path()).args(arguments).output().await?;
-        ensure!(output.status.success(), "swell {} failed: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
+        command
+            .env("SWELL_ADDR", format!("http://{}", self.api.server))
+            .env("SWELL_TOKEN", &self.api.token);
+        let output = command
+            .env("HOME", self.folder.path())
+            .current_dir(self.folder.path())
+            .args(arguments)
+            .output()
+            .await?;
+        ensure!(
+            output.status.success(),
+            "swell {} failed: {}",
+            arguments.join(" "),
+            String::from_utf8_lossy(&output.stderr)
+        );
         Ok(())
     }
 
-    /// Deploys a release that fails the share `failing` of its requests, and waits until its rollout has ended in the state `end`.
+    /// Deploys a release that fails the share `failing` of its requests, and waits until its
+    /// rollout has ended in the state `end`.
     async fn deploy(&mut self, failing: f64, settings: &str, end: &str) -> Result<()> {
         self.versions += 1;
         let version = self.versions;
@@ -139,10 +183,30 @@ impl Cluster {
         fs::create_dir_all(self.folder.path().join("out"))?;
         fs::write(self.folder.path().join("out/shop.py"), SERVICE)?;
         fs::write(self.folder.path().join("swell.toml"), file)?;
-        self.swell(&["artifact", "push", "shop", "out", "--file=swell.toml", &format!("--commit={version:040x}")]).await?;
-        self.swell(&["deploy", "shop", "--env=production", "--detach", &format!("--release=shop@{version}")]).await?;
-        let rollouts = self.wait_for("/v1/rollouts?limit=1", |rollouts| rollouts["items"][0]["ended"] == true).await?;
-        ensure!(rollouts["items"][0]["state"] == end, "the rollout did not end as {end}: {rollouts}");
+        self.swell(&[
+            "artifact",
+            "push",
+            "shop",
+            "out",
+            "--file=swell.toml",
+            &format!("--commit={version:040x}"),
+        ])
+        .await?;
+        self.swell(&[
+            "deploy",
+            "shop",
+            "--env=production",
+            "--detach",
+            &format!("--release=shop@{version}"),
+        ])
+        .await?;
+        let rollouts = self
+            .wait_for("/v1/rollouts?limit=1", |rollouts| rollouts["items"][0]["ended"] == true)
+            .await?;
+        ensure!(
+            rollouts["items"][0]["state"] == end,
+            "the rollout did not end as {end}: {rollouts}"
+        );
         Ok(())
     }
 
@@ -153,7 +217,10 @@ impl Cluster {
             if condition(&answer) {
                 return Ok(answer);
             }
-            ensure!(Instant::now() < deadline, "waited {WAIT_MAX:?} for another answer to {path}: {answer}");
+            ensure!(
+                Instant::now() < deadline,
+                "waited {WAIT_MAX:?} for another answer to {path}: {answer}"
+            );
             sleep(Duration::from_millis(200)).await;
         }
     }
@@ -174,18 +241,27 @@ struct Users {
 impl Users {
     fn start(gateway: SocketAddr, per_second: u32) -> Self {
         let (met, mut arriving) = (Arc::<Mutex<Met>>::default(), JoinSet::new());
-        let (client, counted) = (Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>(), Arc::clone(&met));
+        let (client, counted) =
+            (Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>(), Arc::clone(&met));
         arriving.spawn(async move {
-            let (mut ticks, mut requests) = (interval(Duration::from_secs(1) / per_second), JoinSet::new());
+            let (mut ticks, mut requests) =
+                (interval(Duration::from_secs(1) / per_second), JoinSet::new());
             loop {
                 ticks.tick().await;
                 while requests.try_join_next().is_some() {}
-                let request = Request::get(format!("http://{gateway}/")).header("host", "web.shop.production").body(Empty::new());
-                let Some(request) = request.ok().filter(|_| requests.len() < IN_FLIGHT_MAX) else { continue };
+                let request = Request::get(format!("http://{gateway}/"))
+                    .header("host", "web.shop.production")
+                    .body(Empty::new());
+                let Some(request) = request.ok().filter(|_| requests.len() < IN_FLIGHT_MAX) else {
+                    continue;
+                };
                 let (answer, met) = (client.request(request), Arc::clone(&counted));
                 requests.spawn(async move {
                     let is_good = match answer.await {
-                        Ok(answer) => answer.status() == StatusCode::OK && answer.into_body().collect().await.is_ok(),
+                        Ok(answer) => {
+                            answer.status() == StatusCode::OK
+                                && answer.into_body().collect().await.is_ok()
+                        }
                         Err(_) => false,
                     };
                     if !is_good {

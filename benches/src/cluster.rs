@@ -26,7 +26,11 @@ impl Cluster {
         while servers.len() < SERVERS {
             let mut command = servers[0].client()?;
             let output = command.args(["cluster", "token", "--role", "server"]).output().await?;
-            ensure!(output.status.success(), "swell cluster token failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+            ensure!(
+                output.status.success(),
+                "swell cluster token failed: {}",
+                String::from_utf8_lossy(&output.stderr).trim()
+            );
             let token = String::from_utf8(output.stdout)?;
             servers.push(Server::join(setup, token.trim(), arguments).await?);
         }
@@ -41,12 +45,16 @@ impl Cluster {
             for (place, server) in self.servers.iter().enumerate() {
                 views.extend(server.api()?.get("/v1/cluster").await.ok().map(|view| (place, view)));
             }
-            if let Some((place, _)) =
-                views.iter().find(|(_, one)| views.iter().all(|(_, other)| other["leader"] == one["server"]))
+            if let Some((place, _)) = views
+                .iter()
+                .find(|(_, one)| views.iter().all(|(_, other)| other["leader"] == one["server"]))
             {
                 return Ok(*place);
             }
-            ensure!(Instant::now() < deadline, "the servers agree on no leader after {AGREED_WITHIN:?}: {views:?}");
+            ensure!(
+                Instant::now() < deadline,
+                "the servers agree on no leader after {AGREED_WITHIN:?}: {views:?}"
+            );
             sleep(Duration::from_millis(20)).await;
         }
     }
@@ -54,7 +62,11 @@ impl Cluster {
     /// A number of what the server at `place` tells of itself, such as `applied`.
     pub async fn figure(&self, place: usize, name: &str) -> Result<u64> {
         let view = self.servers[place].api()?.get("/v1/cluster").await?;
-        Ok(view.get(name).with_context(|| format!("a server does not tell `{name}`"))?.as_u64().unwrap_or(0))
+        Ok(view
+            .get(name)
+            .with_context(|| format!("a server does not tell `{name}`"))?
+            .as_u64()
+            .unwrap_or(0))
     }
 
     /// Ends the servers and removes what they kept.

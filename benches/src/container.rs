@@ -1,8 +1,9 @@
-//! A build's container that runs nothing: created, started, waited for and deleted, beside runc with the same root, namespaces, filter
-//! and limits.
+//! A build's container that runs nothing: created, started, waited for and deleted, beside runc
+//! with the same root, namespaces, filter and limits.
 //!
-//! The peer's configuration is our own: it is read from a container that was started for that, and what only its shim can see (the staged
-//! root and the folders bound into it) is laid out once more for runc. The rules of our filter are added to it.
+//! The peer's configuration is our own: it is read from a container that was started for that, and
+//! what only its shim can see (the staged root and the folders bound into it) is laid out once more
+//! for runc. The rules of our filter are added to it.
 
 use std::{
     fs,
@@ -61,7 +62,10 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let mut rounds = Vec::new();
     for round in 0..setup.rounds(ROUNDS) + WARM_UP {
         let ours = place.swell_once(round).await.context("running a container with swell")?;
-        let peer = place.runc_once(&runc, &bundle, round).await.context("running a container with runc")?;
+        let peer = place
+            .runc_once(&runc, &bundle, round)
+            .await
+            .context("running a container with runc")?;
         if round >= WARM_UP {
             rounds.push(Paired { ours: ms(ours), peer: ms(peer) });
         }
@@ -90,7 +94,8 @@ impl Place {
         for name in ["workspace", "out"] {
             fs::create_dir(folder.join(name))?;
         }
-        let runc_state = TempDir::new_in("/dev/shm").context("failed to make a folder in /dev/shm")?;
+        let runc_state =
+            TempDir::new_in("/dev/shm").context("failed to make a folder in /dev/shm")?;
         Ok(Self { swell: setup.swell.clone(), folder: folder.to_owned(), runc_state })
     }
 
@@ -115,7 +120,13 @@ impl Place {
         fs::create_dir(&dir)?;
         fs::write(dir.join("spec.json"), self.spec(name, command).to_string())?;
         let mut child = Command::new(&self.swell);
-        child.arg("shim").arg(&dir).env_clear().envs(shim::ENVIRONMENT).stdin(Stdio::null()).stdout(Stdio::null());
+        child
+            .arg("shim")
+            .arg(&dir)
+            .env_clear()
+            .envs(shim::ENVIRONMENT)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null());
         Ok((dir, child.spawn().context("failed to start a shim")?))
     }
 
@@ -125,9 +136,13 @@ impl Place {
         let (dir, mut shim) = self.start_shim(&format!("swell-{round}"), &["/bin/true"])?;
         let status = timeout(WAIT_MAX, shim.wait()).await.context("the shim does not end")??;
         let took = started.elapsed();
-        let exit: Value = serde_json::from_slice(&fs::read(dir.join("exit.json")).context("no exit record")?)?;
+        let exit: Value =
+            serde_json::from_slice(&fs::read(dir.join("exit.json")).context("no exit record")?)?;
         let log = fs::read_to_string(dir.join("shim.log")).unwrap_or_default();
-        ensure!(status.success() && exit["outcome"] == json!({ "exited": 0 }), "the container failed: {exit} {log}");
+        ensure!(
+            status.success() && exit["outcome"] == json!({ "exited": 0 }),
+            "the container failed: {exit} {log}"
+        );
         fs::remove_dir_all(&dir)?;
         Ok(took)
     }
@@ -137,9 +152,16 @@ impl Place {
         let started = Instant::now();
         let mut command = Command::new(runc);
         command.arg("--root").arg(self.runc_state.path()).arg("run").arg("--bundle").arg(bundle);
-        command.arg(format!("swell-bench-{}-{round}", std::process::id())).env_clear().kill_on_drop(true);
+        command
+            .arg(format!("swell-bench-{}-{round}", std::process::id()))
+            .env_clear()
+            .kill_on_drop(true);
         let output = timeout(WAIT_MAX, command.output()).await.context("runc does not end")??;
-        ensure!(output.status.success(), "runc failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+        ensure!(
+            output.status.success(),
+            "runc failed: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
         Ok(started.elapsed())
     }
 
@@ -160,7 +182,11 @@ impl Place {
             if let Some(found) = running(dir) {
                 break found;
             }
-            ensure!(Instant::now() < deadline, "the model does not run: {}", fs::read_to_string(dir.join("shim.log"))?);
+            ensure!(
+                Instant::now() < deadline,
+                "the model does not run: {}",
+                fs::read_to_string(dir.join("shim.log"))?
+            );
             sleep(Duration::from_millis(20)).await;
         };
         let bundle = self.folder.join("runc");
@@ -187,15 +213,21 @@ impl Place {
         for entry in fs::read_dir(rootfs.join("etc"))? {
             let (entry, options) = (entry?, ["rbind", "nosuid", "nodev", "ro"]);
             let path = json!(Path::new("/etc").join(entry.file_name()));
-            if entry.file_type()?.is_dir() && mounts.iter().all(|mount| mount["destination"] != path) {
+            if entry.file_type()?.is_dir()
+                && mounts.iter().all(|mount| mount["destination"] != path)
+            {
                 mounts.push(json!({ "destination": path, "type": "bind", "source": path, "options": options }));
             }
         }
         for mount in mounts {
-            let destination = mount["destination"].as_str().context("a mount without a destination")?.to_owned();
-            // Made here, since the container's root may not make them in folders that are not its own.
+            let destination =
+                mount["destination"].as_str().context("a mount without a destination")?.to_owned();
+            // Made here, since the container's root may not make them in folders that are not its
+            // own.
             fs::create_dir_all(rootfs.join(destination.trim_start_matches('/')))?;
-            if let Some(name) = ["workspace", "out"].into_iter().find(|name| destination == format!("/{name}")) {
+            if let Some(name) =
+                ["workspace", "out"].into_iter().find(|name| destination == format!("/{name}"))
+            {
                 mount["source"] = json!(self.folder.join(name));
             }
             if let Some(options) = mount["options"].as_array_mut() {
@@ -210,8 +242,12 @@ impl Place {
 /// Our filter of system calls, as the OCI runtime specification writes one.
 fn seccomp() -> Value {
     let condition = |condition: &Condition| match condition {
-        Condition::Equal { index, value } => json!({ "index": index, "value": value, "op": "SCMP_CMP_EQ" }),
-        Condition::NotEqual { index, value } => json!({ "index": index, "value": value, "op": "SCMP_CMP_NE" }),
+        Condition::Equal { index, value } => {
+            json!({ "index": index, "value": value, "op": "SCMP_CMP_EQ" })
+        }
+        Condition::NotEqual { index, value } => {
+            json!({ "index": index, "value": value, "op": "SCMP_CMP_NE" })
+        }
         Condition::MaskedEqual { index, mask, value } => {
             json!({ "index": index, "value": mask, "valueTwo": value, "op": "SCMP_CMP_MASKED_EQ" })
         }
@@ -221,8 +257,10 @@ fn seccomp() -> Value {
         let args = Value::from_iter(rule.conditions.iter().map(condition));
         json!({ "names": [rule.name], "action": action, "errnoRet": rule.errno, "args": args })
     };
-    // One entry for all calls without conditions, as Docker's profile has it: runc would be slower with an entry for each.
-    let (plain, narrowed): (Vec<_>, Vec<_>) = syscalls::rules().into_iter().partition(|rule| rule.conditions.is_empty());
+    // One entry for all calls without conditions, as Docker's profile has it: runc would be slower
+    // with an entry for each.
+    let (plain, narrowed): (Vec<_>, Vec<_>) =
+        syscalls::rules().into_iter().partition(|rule| rule.conditions.is_empty());
     let plain = json!({ "names": Value::from_iter(plain.iter().map(|rule| rule.name)), "action": "SCMP_ACT_ALLOW" });
     let rules = Value::from_iter(narrowed.iter().map(rule).chain([plain]));
     json!({ "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": nix::libc::ENOSYS, "syscalls": rules })
@@ -230,7 +268,8 @@ fn seccomp() -> Value {
 
 /// The configuration of the container that the shim in `dir` runs, and its root as seen from here.
 fn running(dir: &Path) -> Option<(Value, PathBuf)> {
-    let process = |file| Some(PathBuf::from(format!("/proc/{}", shim::read_process(dir, file).ok()??.pid)));
+    let process =
+        |file| Some(PathBuf::from(format!("/proc/{}", shim::read_process(dir, file).ok()??.pid)));
     let (shim, child) = (process(shim::SHIM_PID_FILE)?, process(shim::CHILD_PID_FILE)?);
     // Not before it has become the command: until then its root is still being made.
     if fs::read_to_string(child.join("comm")).ok()?.trim() != "sleep" {

@@ -1,7 +1,8 @@
 //! etcd, started for a benchmark, and the one call of its API that is measured: `Put`.
 //!
-//! Source of the formats: etcd's `rpc.proto` (`PutRequest`: key is field 1, value field 2), Protocol Buffers' encoding, and "gRPC over
-//! HTTP2" (a message is a byte for compression, four for its length, and its bytes; the status comes in the trailers).
+//! Source of the formats: etcd's `rpc.proto` (`PutRequest`: key is field 1, value field 2),
+//! Protocol Buffers' encoding, and "gRPC over HTTP2" (a message is a byte for compression, four for
+//! its length, and its bytes; the status comes in the trailers).
 
 use std::{
     net::SocketAddr,
@@ -44,10 +45,17 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts `count` members with their data in `folder`, with our time-outs and otherwise as they come: they sync every write.
+    /// Starts `count` members with their data in `folder`, with our time-outs and otherwise as they
+    /// come: they sync every write.
     pub async fn start(program: &Path, folder: &Path, count: usize) -> Result<Self> {
-        let addresses = (0..count).map(|_| Ok((free_address()?, free_address()?))).collect::<Result<_>>()?;
-        let mut etcd = Self { program: program.to_owned(), folder: folder.to_owned(), addresses, processes: Vec::new() };
+        let addresses =
+            (0..count).map(|_| Ok((free_address()?, free_address()?))).collect::<Result<_>>()?;
+        let mut etcd = Self {
+            program: program.to_owned(),
+            folder: folder.to_owned(),
+            addresses,
+            processes: Vec::new(),
+        };
         etcd.processes = (0..count).map(|place| etcd.spawn(place)).collect::<Result<_>>()?;
         for (process, (address, _)) in etcd.processes.iter_mut().zip(&etcd.addresses) {
             process.listens(*address).await?;
@@ -56,15 +64,28 @@ impl Etcd {
     }
 
     fn spawn(&self, place: usize) -> Result<Process> {
-        let [client, peer] = <[SocketAddr; 2]>::from(self.addresses[place]).map(|address| format!("http://{address}"));
-        let all: Vec<_> =
-            self.addresses.iter().enumerate().map(|(place, (_, peer))| format!("etcd-{place}=http://{peer}")).collect();
+        let [client, peer] = <[SocketAddr; 2]>::from(self.addresses[place])
+            .map(|address| format!("http://{address}"));
+        let all: Vec<_> = self
+            .addresses
+            .iter()
+            .enumerate()
+            .map(|(place, (_, peer))| format!("etcd-{place}=http://{peer}"))
+            .collect();
         let (name, ours) = (format!("etcd-{place}"), swell_raft::Options::new("", 1));
         let mut command = Command::new(&self.program);
         command.env_clear().args(["--name", &name, "--data-dir"]).arg(self.folder.join(&name));
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &all.join(","), "--log-level", "error", "--logger", "zap", "--pre-vote"]);
+        command.args([
+            "--initial-cluster",
+            &all.join(","),
+            "--log-level",
+            "error",
+            "--logger",
+            "zap",
+            "--pre-vote",
+        ]);
         command.arg(format!("--heartbeat-interval={}", ours.heartbeat.as_millis()));
         command.arg(format!("--election-timeout={}", ours.election_timeout_min.as_millis()));
         Process::start("etcd", command, &self.folder.join(format!("{name}.log")))
@@ -126,7 +147,9 @@ impl EtcdClient {
     pub async fn connect(address: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(address).await.context("failed to connect to etcd")?;
         stream.set_nodelay(true)?;
-        let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await.context("failed to greet etcd")?;
+        let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream))
+            .await
+            .context("failed to greet etcd")?;
         let driver = tokio::spawn(async move {
             if let Err(error) = connection.await {
                 eprintln!("connection to etcd broke: {error}");
@@ -148,10 +171,17 @@ impl EtcdClient {
             let body = answer.into_body().collect().await?;
             Ok::<_, hyper::Error>((head, body.trailers().cloned()))
         };
-        let (head, trailers) = timeout(ANSWER_WITHIN, answered).await.context("etcd does not answer")?.context("a call broke")?;
+        let (head, trailers) = timeout(ANSWER_WITHIN, answered)
+            .await
+            .context("etcd does not answer")?
+            .context("a call broke")?;
         let status = |headers: &HeaderMap| headers.get("grpc-status").cloned();
         // A call that fails at once has its status in the head.
-        let status = trailers.as_ref().and_then(status).or_else(|| status(&head)).context("an answer without gRPC status")?;
+        let status = trailers
+            .as_ref()
+            .and_then(status)
+            .or_else(|| status(&head))
+            .context("an answer without gRPC status")?;
         ensure!(status == "0", "etcd refused a write with gRPC status {status:?}");
         Ok(())
     }

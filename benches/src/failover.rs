@@ -1,7 +1,9 @@
-//! From the end of a leader to the next accepted write, beside three etcd with the same heartbeat and election time-out; and a planned transfer.
+//! From the end of a leader to the next accepted write, beside three etcd with the same heartbeat
+//! and election time-out; and a planned transfer.
 //!
-//! Both get the same client: it begins a new write at a survivor every 10 ms and gives none up, and the first that is accepted counts. A leader
-//! that is killed refuses connections; one that is stopped is silent, as a machine without power.
+//! Both get the same client: it begins a new write at a survivor every 10 ms and gives none up, and
+//! the first that is accepted counts. A leader that is killed refuses connections; one that is
+//! stopped is silent, as a machine without power.
 
 use std::time::Duration;
 
@@ -43,15 +45,30 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     for (case, is_silent, count) in [("kill -9", false, KILLS), ("SIGSTOP", true, STOPS)] {
         let mut rounds = Vec::new();
         for round in 1..=setup.rounds(count) {
-            let (ours, peer) = (ours(&mut cluster, is_silent).await?, theirs(&mut etcd, is_silent).await?);
+            let (ours, peer) =
+                (ours(&mut cluster, is_silent).await?, theirs(&mut etcd, is_silent).await?);
             eprintln!("{case}, round {round}: swell {ours:.0} ms, etcd {peer:.0} ms");
             rounds.push(Paired { ours, peer });
         }
-        let (ours, peer): (Vec<f64>, Vec<f64>) = rounds.iter().map(|round| (round.ours, round.peer)).unzip();
-        let (goal, note) = ((!is_silent).then_some(Goal::MaxRatio(1.0)), "3 etcd with the same time-outs");
-        report.compared(&format!("{case} of the leader to the next write, median"), &rounds, "ms", goal, note)?;
+        let (ours, peer): (Vec<f64>, Vec<f64>) =
+            rounds.iter().map(|round| (round.ours, round.peer)).unzip();
+        let (goal, note) =
+            ((!is_silent).then_some(Goal::MaxRatio(1.0)), "3 etcd with the same time-outs");
+        report.compared(
+            &format!("{case} of the leader to the next write, median"),
+            &rounds,
+            "ms",
+            goal,
+            note,
+        )?;
         let worst = Paired { ours: worst(&ours), peer: worst(&peer) };
-        report.compared(&format!("{case}, worst of {}", rounds.len()), &[worst], "ms", goal, note)?;
+        report.compared(
+            &format!("{case}, worst of {}", rounds.len()),
+            &[worst],
+            "ms",
+            goal,
+            note,
+        )?;
         report.alone(&format!("{case}, median"), &ours, "ms", Some(Goal::Max(1000.0)), "")?;
     }
     etcd.stop().await?;
@@ -98,7 +115,8 @@ async fn settle(apis: &[Api], path: &str, body: &Value) -> Result<()> {
 
 /// Milliseconds until a write is accepted.
 async fn next_write(api: &Api, path: &str, body: &Value) -> Result<f64> {
-    let (began, mut ticks, mut writes) = (Instant::now(), interval(WRITE_EVERY), FuturesUnordered::new());
+    let (began, mut ticks, mut writes) =
+        (Instant::now(), interval(WRITE_EVERY), FuturesUnordered::new());
     let accepted = async {
         loop {
             tokio::select! {
@@ -109,10 +127,13 @@ async fn next_write(api: &Api, path: &str, body: &Value) -> Result<f64> {
             }
         }
     };
-    timeout(WAIT_MAX, accepted).await.with_context(|| format!("{} accepts no write within {WAIT_MAX:?}", api.server))
+    timeout(WAIT_MAX, accepted)
+        .await
+        .with_context(|| format!("{} accepts no write within {WAIT_MAX:?}", api.server))
 }
 
-/// Hands the leadership over while clients write at every server. A write that fails ends the benchmark.
+/// Hands the leadership over while clients write at every server. A write that fails ends the
+/// benchmark.
 async fn transfers(setup: &Setup, cluster: &Cluster, report: &Report) -> Result<()> {
     let apis = cluster.servers.iter().map(|server| server.api()).collect::<Result<Vec<_>>>()?;
     let (mut requests, mut pauses) = (Vec::new(), Vec::new());
@@ -125,7 +146,13 @@ async fn transfers(setup: &Setup, cluster: &Cluster, report: &Report) -> Result<
         pauses.push(ms(load.stop().await.context("a write failed during a transfer")?));
     }
     let note = format!("{CLIENTS} clients at each server, none of whose writes failed");
-    report.alone("planned transfer, from request to answer", &requests, "ms", Some(Goal::Max(50.0)), &note)?;
+    report.alone(
+        "planned transfer, from request to answer",
+        &requests,
+        "ms",
+        Some(Goal::Max(50.0)),
+        &note,
+    )?;
     report.alone("planned transfer, slowest write", &pauses, "ms", Some(Goal::Max(50.0)), &note)?;
     report.alone("planned transfer, slowest write of all", &[worst(&pauses)], "ms", None, &note)
 }

@@ -1,5 +1,5 @@
-//! The time from a change of a feature flag until every agent has it. The agents' sessions are real, and the agents are simulated in
-//! this process.
+//! The time from a change of a feature flag until every agent has it. The agents' sessions are
+//! real, and the agents are simulated in this process.
 
 use std::{
     sync::atomic::Ordering,
@@ -28,9 +28,13 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let (server, agents) = (Server::start(setup).await?, if setup.quick { 200 } else { AGENTS });
     let fleet = Scale { agents, pipelines: 0, ..Scale::base(setup.quick) }.set_up(&server).await?;
     server.create_pipeline(&pipeline_name(0)).await?;
-    let (api, path, mut times) = (server.api()?, format!("/v1/pipelines/{}/flags/checkout", pipeline_name(0)), Vec::new());
+    let (api, path, mut times) =
+        (server.api()?, format!("/v1/pipelines/{}/flags/checkout", pipeline_name(0)), Vec::new());
     for round in 1..=5 {
-        let (variants, began) = (json!({ "on": format!("{round}%"), "off": format!("{}%", 100 - round) }), Instant::now());
+        let (variants, began) = (
+            json!({ "on": format!("{round}%"), "off": format!("{}%", 100 - round) }),
+            Instant::now(),
+        );
         api.post(&path, &json!({ "environment": ENVIRONMENT, "variants": variants })).await?;
         while fleet.counters().flag_frames.load(Ordering::Relaxed) < round * u64::from(agents) {
             ensure!(began.elapsed() < WAIT_MAX, "some agents never got the flag");
@@ -40,5 +44,11 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     }
     fleet.stop().await;
     server.stop().await?;
-    report.alone("a changed flag reaches all agents", &times, "s", Some(Goal::Max(2.0)), &format!("{agents} agents, one server"))
+    report.alone(
+        "a changed flag reaches all agents",
+        &times,
+        "s",
+        Some(Goal::Max(2.0)),
+        &format!("{agents} agents, one server"),
+    )
 }

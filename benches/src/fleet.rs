@@ -1,6 +1,7 @@
-//! One server with 17,000 agents, whose sessions are real and whose instances are simulated in this process: memory, processor time,
-//! rollouts, going back, and a server that is killed. Then the same beside 33,000 more targets, 20 pipelines and 500 open rollouts, which
-//! must not make a step much slower; and the first again over TLS.
+//! One server with 17,000 agents, whose sessions are real and whose instances are simulated in this
+//! process: memory, processor time, rollouts, going back, and a server that is killed. Then the
+//! same beside 33,000 more targets, 20 pipelines and 500 open rollouts, which must not make a step
+//! much slower; and the first again over TLS.
 
 pub mod generator;
 mod measure;
@@ -43,11 +44,31 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     );
     for (with, without) in figures(setup, large).await?.iter().zip(&alone) {
         let pair = Paired { ours: with.value, peer: without.value };
-        report.compared(&format!("{}, large", with.case), &[pair], with.unit, Some(Goal::MaxRatio(1.5)), &note)?;
-        report.alone(&format!("{}, large", with.case), &[with.value], with.unit, Some(with.goal), "by itself")?;
+        report.compared(
+            &format!("{}, large", with.case),
+            &[pair],
+            with.unit,
+            Some(Goal::MaxRatio(1.5)),
+            &note,
+        )?;
+        report.alone(
+            &format!("{}, large", with.case),
+            &[with.value],
+            with.unit,
+            Some(with.goal),
+            "by itself",
+        )?;
     }
-    for Figure { case, value, unit, goal } in figures(setup, Scale { is_encrypted: true, ..base }).await? {
-        report.alone(&format!("{case}, over TLS"), &[value], unit, Some(goal), &format!("{} agents that joined", base.agents))?;
+    for Figure { case, value, unit, goal } in
+        figures(setup, Scale { is_encrypted: true, ..base }).await?
+    {
+        report.alone(
+            &format!("{case}, over TLS"),
+            &[value],
+            unit,
+            Some(goal),
+            &format!("{} agents that joined", base.agents),
+        )?;
     }
     Ok(())
 }

@@ -1,8 +1,10 @@
-//! Requests a second through the gateway, beside HAProxy and nginx: the same upstream, the same clients, the same forwarding headers, and
-//! keep-alive on both sides. Each is measured with plain HTTP, and with HTTP/1.1 over TLS.
+//! Requests a second through the gateway, beside HAProxy and nginx: the same upstream, the same
+//! clients, the same forwarding headers, and keep-alive on both sides. Each is measured with plain
+//! HTTP, and with HTTP/1.1 over TLS.
 //!
-//! Our gateway gets its routes as it always does, from a server with two simulated agents. A canary is being judged all the while, so it
-//! also hashes each request's user and records the outcome. The peers do neither.
+//! Our gateway gets its routes as it always does, from a server with two simulated agents. A canary
+//! is being judged all the while, so it also hashes each request's user and records the outcome.
+//! The peers do neither.
 
 use std::{
     collections::BTreeSet,
@@ -58,7 +60,11 @@ const HAPROXY: &str = "HAProxy";
 const SERVES_WITHIN: Duration = Duration::from_secs(60);
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
-    let (haproxy, nginx, wrk) = (installed("haproxy", "haproxy")?, installed("nginx", "nginx-light")?, installed("wrk", "wrk")?);
+    let (haproxy, nginx, wrk) = (
+        installed("haproxy", "haproxy")?,
+        installed("nginx", "nginx-light")?,
+        installed("wrk", "wrk")?,
+    );
     report.versions(&[
         ("haproxy", version(&haproxy, &["-v"]).await?),
         ("nginx", version(&nginx, &["-v"]).await?),
@@ -84,15 +90,21 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         // Until then the gateway records no latencies, which is less work.
         sleep(round.warm_up.as_duration()).await;
     }
-    let plain = [ours.address, haproxy.address, nginx.address].map(|address| format!("http://{address}/"));
-    let secure = [ours.https, haproxy.https, nginx.https].map(|address| format!("https://localhost:{}/", address.port()));
+    let plain =
+        [ours.address, haproxy.address, nginx.address].map(|address| format!("http://{address}/"));
+    let secure = [ours.https, haproxy.https, nginx.https]
+        .map(|address| format!("https://localhost:{}/", address.port()));
     for (urls, over, aim) in [(plain, "", 1.0), (secure, " over TLS", 0.8)] {
         let mut rounds = Vec::new();
         for round in 0..setup.rounds(ROUNDS) {
             let of = async |url| load(&wrk, &script, url, setup.quick).await;
-            let (ours, haproxy, nginx) = (of(&urls[0]).await?, of(&urls[1]).await?, of(&urls[2]).await?);
+            let (ours, haproxy, nginx) =
+                (of(&urls[0]).await?, of(&urls[1]).await?, of(&urls[2]).await?);
             let [a, b, c] = [ours, haproxy, nginx].map(|load| load.per_second);
-            eprintln!("round {}{over}: swell {a:.0}/s, haproxy {b:.0}/s, nginx {c:.0}/s", round + 1);
+            eprintln!(
+                "round {}{over}: swell {a:.0}/s, haproxy {b:.0}/s, nginx {c:.0}/s",
+                round + 1
+            );
             rounds.push(Proxies { ours, haproxy, nginx });
         }
         ensure!(ours.judged_round().await?.0 == round, "the bake ended during the measurement");
@@ -107,18 +119,28 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
 async fn make_certificate(folder: &Path) -> Result<()> {
     let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost \
                      -out site.pem -keyout site.pem.key";
-    let output = Command::new(installed("openssl", "openssl")?).args(arguments.split(' ')).current_dir(folder).output().await?;
+    let output = Command::new(installed("openssl", "openssl")?)
+        .args(arguments.split(' '))
+        .current_dir(folder)
+        .output()
+        .await?;
     ensure!(output.status.success(), "openssl failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 
 /// Reports `rounds`. `aim` is our share of HAProxy's requests.
 fn record(report: &Report, rounds: &[Proxies], over: &str, aim: f64) -> Result<()> {
-    for (peer, of) in [(HAPROXY, Proxies::haproxy as fn(&Proxies) -> Load), ("nginx", Proxies::nginx)] {
+    for (peer, of) in
+        [(HAPROXY, Proxies::haproxy as fn(&Proxies) -> Load), ("nginx", Proxies::nginx)]
+    {
         let goal = |goal| (peer == HAPROXY).then_some(goal);
-        let note = format!("{peer}; {CONNECTIONS} connections, {BODY_BYTES} bytes; ours judges a canary");
+        let note =
+            format!("{peer}; {CONNECTIONS} connections, {BODY_BYTES} bytes; ours judges a canary");
         let pairs = |value: fn(Load) -> f64| -> Vec<Paired> {
-            rounds.iter().map(|round| Paired { ours: value(round.ours), peer: value(of(round)) }).collect()
+            rounds
+                .iter()
+                .map(|round| Paired { ours: value(round.ours), peer: value(of(round)) })
+                .collect()
         };
         report.compared(
             &format!("requests{over}, beside {peer}"),
@@ -168,8 +190,9 @@ impl Drop for Upstream {
 
 impl Upstream {
     async fn start(address: SocketAddr) -> Result<Self> {
-        let listener =
-            TcpListener::bind(address).await.with_context(|| format!("failed to listen as the upstream on {address}"))?;
+        let listener = TcpListener::bind(address)
+            .await
+            .with_context(|| format!("failed to listen as the upstream on {address}"))?;
         let accepting = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             loop {
@@ -179,7 +202,8 @@ impl Upstream {
                         stream.set_nodelay(true).ok();
                         connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(answer)));
                     }
-                    // A connection that broke is of no interest: whoever opened it counts the error.
+                    // A connection that broke is of no interest: whoever opened it counts the
+                    // error.
                     Some(_) = connections.join_next() => {}
                 }
             }
@@ -188,7 +212,9 @@ impl Upstream {
     }
 }
 
-async fn answer(_: hyper::Request<hyper::body::Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn answer(
+    _: hyper::Request<hyper::body::Incoming>,
+) -> Result<Response<Full<Bytes>>, Infallible> {
     Ok(Response::new(Full::new(Bytes::from_static(&[b'x'; BODY_BYTES]))))
 }
 
@@ -217,7 +243,9 @@ impl Ours {
                  [deploy.production]\n{deploy}"
             )
         };
-        let release = server.push("shop", &file("strategy = \"rolling\"\nmax_unavailable = \"100%\"\n"), "old").await?;
+        let release = server
+            .push("shop", &file("strategy = \"rolling\"\nmax_unavailable = \"100%\"\n"), "old")
+            .await?;
         let rollout = server.deploy("shop", "production", &release).await?;
         let state = server.ended(&rollout, SERVES_WITHIN).await?;
         ensure!(state == "deployed", "the rollout ended as {state}");
@@ -225,8 +253,23 @@ impl Ours {
         let (address, https, admin) = (free_address()?, free_address()?, free_address()?);
         let mut command = Command::new(&setup.swell);
         command.env_clear().env("SWELL_TOKEN", server.create_token(Role::Gateway, "bench").await?);
-        command.args(["gateway", "--name", "bench", "--config", "/dev/null", "--service", "shop/production/web"]);
-        command.args(["--listen", &address.to_string(), "--admin", &admin.to_string(), "--server", &server.listen.to_string()]);
+        command.args([
+            "gateway",
+            "--name",
+            "bench",
+            "--config",
+            "/dev/null",
+            "--service",
+            "shop/production/web",
+        ]);
+        command.args([
+            "--listen",
+            &address.to_string(),
+            "--admin",
+            &admin.to_string(),
+            "--server",
+            &server.listen.to_string(),
+        ]);
         command.args([
             "--no-redirect",
             &format!("--https={https}"),
@@ -236,14 +279,16 @@ impl Ours {
         let mut gateway = Process::start("swell gateway", command, &folder.join("gateway.log"))?;
         gateway.listens(address).await?;
 
-        let canary =
-            format!("strategy = \"canary\"\nwaves = [1, \"100%\"]\nbake = \"1h\"\nsticky = {{ header = \"{USER_HEADER}\" }}\n");
+        let canary = format!(
+            "strategy = \"canary\"\nwaves = [1, \"100%\"]\nbake = \"1h\"\nsticky = {{ header = \"{USER_HEADER}\" }}\n"
+        );
         let release = server.push("shop", &file(&canary), "new").await?;
         server.deploy("shop", "production", &release).await?;
         Ok(Self { address, https, admin, gateway, fleet, server })
     }
 
-    /// Waits until the gateway measures for a round. Returns that round and the addresses of all instances.
+    /// Waits until the gateway measures for a round. Returns that round and the addresses of all
+    /// instances.
     async fn judged_round(&self) -> Result<(Round, BTreeSet<SocketAddr>)> {
         let deadline = Instant::now() + SERVES_WITHIN;
         let admin = Api { server: self.admin, token: "none".to_owned() };
@@ -252,8 +297,12 @@ impl Ours {
             let judged = routes.services().values().find_map(|route| {
                 let split = route.split.as_deref()?;
                 let round = split.at_gateway("").round?.clone();
-                let addresses = route.releases.values().flatten().map(|instance| instance.address).collect();
-                [&split.old, &split.new].iter().all(|release| route.releases.contains_key(*release)).then_some((round, addresses))
+                let addresses =
+                    route.releases.values().flatten().map(|instance| instance.address).collect();
+                [&split.old, &split.new]
+                    .iter()
+                    .all(|release| route.releases.contains_key(*release))
+                    .then_some((round, addresses))
             });
             if let Some(judged) = judged {
                 return Ok(judged);
@@ -277,7 +326,13 @@ struct Proxy {
 }
 
 impl Proxy {
-    async fn start(name: &str, command: Command, folder: &Path, address: SocketAddr, https: SocketAddr) -> Result<Self> {
+    async fn start(
+        name: &str,
+        command: Command,
+        folder: &Path,
+        address: SocketAddr,
+        https: SocketAddr,
+    ) -> Result<Self> {
         let mut process = Process::start(name, command, &folder.join(format!("{name}.log")))?;
         process.listens(address).await?;
         Ok(Self { address, https, process })
@@ -307,8 +362,9 @@ async fn start_nginx(program: &Path, folder: &Path, upstream: SocketAddr) -> Res
     let (address, https) = (free_address()?, free_address()?);
     let (config, home) = (folder.join("nginx.conf"), folder.display());
     let user = if nix::unistd::geteuid().is_root() { "user root;\n" } else { "" };
-    let temporary: String =
-        ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {home}/{kind};\n")).concat();
+    let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|kind| format!("{kind}_temp_path {home}/{kind};\n"))
+        .concat();
     let text = format!(
         "{user}daemon off;\npid {home}/nginx.pid;\nerror_log stderr error;\nworker_processes auto;\nevents {{ worker_connections 1024; }}\n\
          http {{\naccess_log off;\nkeepalive_requests 1000000000;\n{temporary}\
@@ -350,7 +406,8 @@ struct Load {
     p99_ms: f64,
 }
 
-/// Lets wrk send the requests of [`USERS`] users in turn. They are built once, so that wrk takes little of the processor.
+/// Lets wrk send the requests of [`USERS`] users in turn. They are built once, so that wrk takes
+/// little of the processor.
 fn users_script() -> String {
     format!(
         "local requests, turn = {{}}, 0\n\
@@ -367,17 +424,37 @@ fn users_script() -> String {
 async fn load(wrk: &Path, script: &Path, url: &str, quick: bool) -> Result<Load> {
     let seconds = if quick { 1 } else { 8 };
     let mut command = Command::new(wrk);
-    command.args(["--threads", "2", "--connections", &CONNECTIONS.to_string(), "--latency", "--script"]).arg(script);
+    command
+        .args([
+            "--threads",
+            "2",
+            "--connections",
+            &CONNECTIONS.to_string(),
+            "--latency",
+            "--script",
+        ])
+        .arg(script);
     command.args(["--duration", &format!("{seconds}s"), url]).kill_on_drop(true);
-    let output = timeout(Duration::from_secs(seconds + 30), command.output()).await.context("wrk does not end")??;
+    let output = timeout(Duration::from_secs(seconds + 30), command.output())
+        .await
+        .context("wrk does not end")??;
     let text = String::from_utf8_lossy(&output.stdout);
-    ensure!(output.status.success(), "wrk failed: {text}{}", String::from_utf8_lossy(&output.stderr));
-    ensure!(!text.contains("Non-2xx") && !text.contains("Socket errors"), "requests failed: {text}");
+    ensure!(
+        output.status.success(),
+        "wrk failed: {text}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    ensure!(
+        !text.contains("Non-2xx") && !text.contains("Socket errors"),
+        "requests failed: {text}"
+    );
     read(&text).with_context(|| format!("wrk prints what is not understood: {text}"))
 }
 
 fn read(text: &str) -> Option<Load> {
-    let per_second = text.lines().find_map(|line| line.trim().strip_prefix("Requests/sec:")?.trim().parse().ok())?;
+    let per_second = text
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("Requests/sec:")?.trim().parse().ok())?;
     let p99 = text.lines().find_map(|line| Some(line.trim().strip_prefix("99%")?.trim()))?;
     let (number, unit) = p99.split_at(p99.find(|c: char| c.is_ascii_alphabetic())?);
     let scale = match unit {

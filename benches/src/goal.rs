@@ -16,7 +16,8 @@ pub enum Goal {
 }
 
 impl Goal {
-    /// Whether a figure keeps the bound; `ratio` is ours divided by the peer's. Without a peer no bound on a ratio is kept.
+    /// Whether a figure keeps the bound; `ratio` is ours divided by the peer's. Without a peer no
+    /// bound on a ratio is kept.
     pub fn is_met(self, ours: f64, ratio: Option<f64>) -> bool {
         match self {
             Self::Max(bound) => ours <= bound,
@@ -45,8 +46,14 @@ mod tests {
     #[test]
     fn goal_is_met_up_to_its_bound() {
         assert!(Goal::Max(5.0).is_met(5.0, None) && !Goal::Max(5.0).is_met(5.1, None));
-        assert!(Goal::MaxRatio(1.5).is_met(30.0, Some(1.5)) && !Goal::MaxRatio(1.5).is_met(0.0, Some(1.6)));
-        assert!(Goal::MinRatio(1.5).is_met(0.0, Some(1.5)) && !Goal::MinRatio(1.5).is_met(30.0, Some(1.4)));
+        assert!(
+            Goal::MaxRatio(1.5).is_met(30.0, Some(1.5))
+                && !Goal::MaxRatio(1.5).is_met(0.0, Some(1.6))
+        );
+        assert!(
+            Goal::MinRatio(1.5).is_met(0.0, Some(1.5))
+                && !Goal::MinRatio(1.5).is_met(30.0, Some(1.4))
+        );
         assert!(!Goal::MaxRatio(1.5).is_met(0.0, None));
     }
 }

@@ -1,6 +1,8 @@
-//! A server that has been at work for 30 days beside the same one after its first day: neither its start nor a request may take longer.
+//! A server that has been at work for 30 days beside the same one after its first day: neither its
+//! start nor a request may take longer.
 //!
-//! Both folders are written by [`make`], so their content is what the product itself would have left.
+//! Both folders are written by [`make`], so their content is what the product itself would have
+//! left.
 
 pub mod make;
 
@@ -24,7 +26,8 @@ use crate::{
 /// How often each request is measured.
 const ROUNDS: usize = 20;
 
-/// Names and paths of the requests. Each round asks for another pipeline, and for a build and a rollout of another age.
+/// Names and paths of the requests. Each round asks for another pipeline, and for a build and a
+/// rollout of another age.
 const REQUESTS: [(&str, &str); 12] = [
     ("why, a build", "/v1/why/BUILD"),
     ("why, a rollout", "/v1/why/ROLLOUT"),
@@ -49,10 +52,17 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     report.versions(&[("swell-bench", env!("CARGO_PKG_VERSION").to_owned())]);
     let size = if setup.quick { small() } else { Size::default() };
     let (old, young) = (measured(setup, size).await?, measured(setup, size.first_day()).await?);
-    let note = format!("{} days, {} builds, {} events; peer: the first day", size.days, size.builds, size.events);
+    let note = format!(
+        "{} days, {} builds, {} events; peer: the first day",
+        size.days, size.builds, size.events
+    );
     for (old, young) in old.iter().zip(&young) {
-        let rounds: Vec<Paired> =
-            old.values.iter().zip(&young.values).map(|(ours, peer)| Paired { ours: *ours, peer: *peer }).collect();
+        let rounds: Vec<Paired> = old
+            .values
+            .iter()
+            .zip(&young.values)
+            .map(|(ours, peer)| Paired { ours: *ours, peer: *peer })
+            .collect();
         report.compared(old.case, &rounds, old.unit, old.goal, &note)?;
     }
     Ok(())
@@ -73,15 +83,23 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
     crate::server::found(&setup.swell, &kept.path().join("data")).await?;
     let began = Instant::now();
     let mut server = Server::start_on(setup, kept).await?;
-    let mut figures =
-        vec![Figure { case: "start until ready", values: vec![ms(began.elapsed())], unit: "ms", goal: Some(Goal::Max(3_000.0)) }];
+    let mut figures = vec![Figure {
+        case: "start until ready",
+        values: vec![ms(began.elapsed())],
+        unit: "ms",
+        goal: Some(Goal::Max(3_000.0)),
+    }];
     let mut connection = server.api()?.connect().await?;
     for (case, path) in REQUESTS {
         let mut values = Vec::new();
         for round in 0..setup.rounds(ROUNDS) as u64 {
             let number = |count: u64| 1 + count * round / ROUNDS as u64;
-            let (build, rollout) = (format!("b{}", number(size.builds)), format!("r{}", number(size.releases)));
-            let path = path.replace("BUILD", &build).replace("ROLLOUT", &rollout).replace("PIPELINE", pipeline(round)?.as_str());
+            let (build, rollout) =
+                (format!("b{}", number(size.builds)), format!("r{}", number(size.releases)));
+            let path = path
+                .replace("BUILD", &build)
+                .replace("ROLLOUT", &rollout)
+                .replace("PIPELINE", pipeline(round)?.as_str());
             values.push(ms(timed(&mut connection, &path).await?));
         }
         eprintln!("{case}: {values:.0?}");
@@ -90,12 +108,22 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
     // The leader's first round of retention and archiving is over by then.
     tokio::time::sleep(Duration::from_secs(if setup.quick { 1 } else { 15 })).await;
     let resident = server.usage()?.resident / f64::from(1 << 20);
-    figures.push(Figure { case: "resident memory", values: vec![resident], unit: "MiB", goal: Some(Goal::MaxRatio(1.5)) });
+    figures.push(Figure {
+        case: "resident memory",
+        values: vec![resident],
+        unit: "MiB",
+        goal: Some(Goal::MaxRatio(1.5)),
+    });
     server.kill().await?;
     for case in ["first snapshot, which hashes all files", "next snapshot"] {
         let (data, began) = (server.data(), Instant::now());
         tokio::task::spawn_blocking(move || swell_raft::bulk::take_snapshot(&data)).await??;
-        figures.push(Figure { case, values: vec![ms(began.elapsed())], unit: "ms", goal: Some(Goal::Max(2_000.0)) });
+        figures.push(Figure {
+            case,
+            values: vec![ms(began.elapsed())],
+            unit: "ms",
+            goal: Some(Goal::Max(2_000.0)),
+        });
     }
     server.stop().await?;
     Ok(figures)
@@ -104,6 +132,10 @@ async fn measured(setup: &Setup, size: Size) -> Result<Vec<Figure>> {
 async fn timed(connection: &mut Connection, path: &str) -> Result<Duration> {
     let began = Instant::now();
     let (status, body) = connection.send(Method::GET, path, Default::default()).await?;
-    ensure!(status == StatusCode::OK, "{path} was refused with {status}: {}", String::from_utf8_lossy(&body));
+    ensure!(
+        status == StatusCode::OK,
+        "{path} was refused with {status}: {}",
+        String::from_utf8_lossy(&body)
+    );
     Ok(began.elapsed())
 }

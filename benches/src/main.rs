@@ -1,9 +1,9 @@
-//! `swell-bench NAME`: measures the product beside its peer and prints JSON lines for `cargo xtask bench`, which says what they are.
-//! Without a name it lists what there is. With `--quick` a benchmark takes a few seconds: it shows that it works, and its figures mean
-//! nothing.
+//! `swell-bench NAME`: measures the product beside its peer and prints JSON lines for
+//! `cargo xtask bench`, which says what they are. Without a name it lists what there is. With
+//! `--quick` a benchmark takes a few seconds: it shows that it works, and its figures mean nothing.
 //!
-//! It measures processes from outside: the `swell` beside it in the same folder (or `--swell PATH`) and the peers that are installed.
-//! What it starts it ends, and what it writes it removes.
+//! It measures processes from outside: the `swell` beside it in the same folder (or `--swell PATH`)
+//! and the peers that are installed. What it starts it ends, and what it writes it removes.
 
 mod apply;
 mod builds;
@@ -38,25 +38,40 @@ use crate::report::Report;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Writes a data folder with a history instead of measuring one: `make-history DIR [--days N] [--builds N] [--events N] [--releases N]
-/// [--seed N]`.
+/// Writes a data folder with a history instead of measuring one:
+/// `make-history DIR [--days N] [--builds N] [--events N] [--releases N] [--seed N]`.
 const MAKE_HISTORY: &str = "make-history";
 
 /// What each benchmark is called and measures.
 const BENCHES: [(&str, &str); 17] = [
     ("apply", "each command at 1, 10 and 50 times the fleet: records read, bytes written, time"),
     ("builds", "500 builds a minute on three servers: scheduling delay, memory"),
-    ("cache", "a build with 10 GiB of cache beside 100 MiB; unchanged inputs; the hit rate over a real history"),
-    ("canary", "requests that a bad release fails until the traffic is back; the time of a rollback"),
+    (
+        "cache",
+        "a build with 10 GiB of cache beside 100 MiB; unchanged inputs; the hit rate over a real history",
+    ),
+    (
+        "canary",
+        "requests that a bad release fails until the traffic is back; the time of a rollback",
+    ),
     ("flags", "the time until 10,000 agents have a changed feature flag"),
     ("container", "a container that runs nothing, from creating to deleting it, beside runc"),
-    ("distribution", "50 MB to 40 agents on shaped links, beside the bound, aria2 and the origin alone; 50,000 in the simulator"),
+    (
+        "distribution",
+        "50 MB to 40 agents on shaped links, beside the bound, aria2 and the origin alone; 50,000 in the simulator",
+    ),
     ("failover", "from the end of a leader to the next write, beside etcd; a planned transfer"),
     ("fleet", "a server with 17,000 agents: memory, processor time, rollouts, rollback, restart"),
-    ("fleet3", "three servers with 50,000 agents, 5,000 over TLS: the same, and a leader that is killed"),
+    (
+        "fleet3",
+        "three servers with 50,000 agents, 5,000 over TLS: the same, and a leader that is killed",
+    ),
     ("gateway", "requests a second through the gateway, beside HAProxy and nginx"),
     ("history", "a server after 30 days beside its first day: start, requests, memory, snapshot"),
-    ("projects", "six real projects, built twice with one index in reach, and deployed; PROJECTS=c,java selects"),
+    (
+        "projects",
+        "six real projects, built twice with one index in reach, and deployed; PROJECTS=c,java selects",
+    ),
     ("restore", "1 GiB of state into a backup, and from there to a server that is ready"),
     ("start", "from a push to the first command of its build, beside git and runc"),
     ("writes", "durable commands a second, beside etcd"),
@@ -94,7 +109,9 @@ fn run() -> Result<()> {
     let mut quick = false;
     let mut swell = None;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let Some((MAKE_HISTORY, rest)) = arguments.split_first().map(|(first, rest)| (first.as_str(), rest)) {
+    if let Some((MAKE_HISTORY, rest)) =
+        arguments.split_first().map(|(first, rest)| (first.as_str(), rest))
+    {
         let (folder, size) = history::make::Size::parse(rest)?;
         return runtime()?.block_on(history::make::make(&folder, size));
     }
@@ -106,8 +123,12 @@ fn run() -> Result<()> {
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--quick" => quick = true,
-            "--swell" => swell = Some(PathBuf::from(arguments.next().context("--swell needs a path")?)),
-            _ if argument.starts_with('-') || name.is_some() => bail!("usage: swell-bench [NAME] [--quick] [--swell PATH]"),
+            "--swell" => {
+                swell = Some(PathBuf::from(arguments.next().context("--swell needs a path")?))
+            }
+            _ if argument.starts_with('-') || name.is_some() => {
+                bail!("usage: swell-bench [NAME] [--quick] [--swell PATH]")
+            }
             _ => name = Some(argument),
         }
     }
@@ -119,9 +140,17 @@ fn run() -> Result<()> {
     };
     let beside = || Ok::<_, std::io::Error>(std::env::current_exe()?.with_file_name("swell"));
     let swell = swell.map_or_else(beside, Ok).context("failed to find the program `swell`")?;
-    let setup = Setup { swell: swell.canonicalize().with_context(|| format!("failed to find {}", swell.display()))?, quick };
-    let runtime =
-        if name.starts_with("writes") || name == "fleet" || name == "distribution" { one_thread()? } else { runtime()? };
+    let setup = Setup {
+        swell: swell
+            .canonicalize()
+            .with_context(|| format!("failed to find {}", swell.display()))?,
+        quick,
+    };
+    let runtime = if name.starts_with("writes") || name == "fleet" || name == "distribution" {
+        one_thread()?
+    } else {
+        runtime()?
+    };
     runtime.block_on(async {
         tokio::select! {
             ended = bench(&name, &setup) => ended,
@@ -131,13 +160,20 @@ fn run() -> Result<()> {
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().context("failed to start the runtime")
+    tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("failed to start the runtime")
 }
 
-/// For clients that are to leave the processors to the servers, and for simulated agents whose frames are timed. Here tasks run in the order
-/// in which they were woken; on several threads some of thousands wait behind all later ones, and that would count as the server's time.
+/// For clients that are to leave the processors to the servers, and for simulated agents whose
+/// frames are timed. Here tasks run in the order in which they were woken; on several threads some
+/// of thousands wait behind all later ones, and that would count as the server's time.
 fn one_thread() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().context("failed to start the runtime")
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("failed to start the runtime")
 }
 
 async fn bench(name: &str, setup: &Setup) -> Result<()> {

@@ -1,4 +1,5 @@
-//! Processes that a benchmark starts and ends, the folders they write to and the ports they listen on. Knows no program in particular.
+//! Processes that a benchmark starts and ends, the folders they write to and the ports they listen
+//! on. Knows no program in particular.
 
 use std::{
     fs::{self, File},
@@ -47,34 +48,47 @@ pub async fn version(program: &Path, arguments: &[&str]) -> Result<String> {
     let output = output.with_context(|| format!("failed to run {}", program.display()))?;
     let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
     let text = String::from_utf8_lossy(&text);
-    let is_version = |word: &&str| word.trim_start_matches(|c: char| !c.is_ascii_digit()).contains('.');
+    let is_version =
+        |word: &&str| word.trim_start_matches(|c: char| !c.is_ascii_digit()).contains('.');
     let word = text.lines().next().unwrap_or_default().split_whitespace().find(is_version);
     let word = word.with_context(|| format!("{} does not tell its version", program.display()))?;
     Ok(word.trim_start_matches(|c: char| !c.is_ascii_digit()).to_owned())
 }
 
-/// A folder that is removed when it is dropped. Others may pass through it, as containers and daemons must.
+/// A folder that is removed when it is dropped. Others may pass through it, as containers and
+/// daemons must.
 pub fn folder() -> Result<tempfile::TempDir> {
     use std::os::unix::fs::PermissionsExt as _;
-    let folder = tempfile::Builder::new().prefix("swell-bench-").tempdir().context("failed to create a temporary folder")?;
+    let folder = tempfile::Builder::new()
+        .prefix("swell-bench-")
+        .tempdir()
+        .context("failed to create a temporary folder")?;
     fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755))?;
     Ok(folder)
 }
 
 /// Refuses a folder in memory, where fsync costs nothing.
 pub fn require_disk(folder: &Path) -> Result<()> {
-    let kind = statfs::statfs(folder).with_context(|| format!("failed to look at {}", folder.display()))?.filesystem_type();
-    ensure!(kind != statfs::TMPFS_MAGIC, "{} is in memory; set TMPDIR to a folder on a disk", folder.display());
+    let kind = statfs::statfs(folder)
+        .with_context(|| format!("failed to look at {}", folder.display()))?
+        .filesystem_type();
+    ensure!(
+        kind != statfs::TMPFS_MAGIC,
+        "{} is in memory; set TMPDIR to a folder on a disk",
+        folder.display()
+    );
     Ok(())
 }
 
 /// A loopback address that nothing listens on now.
 pub fn free_address() -> Result<SocketAddr> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("failed to find a free port")?;
+    let listener =
+        TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("failed to find a free port")?;
     Ok(listener.local_addr()?)
 }
 
-/// A process with its output in a file. Killed when dropped, and by the kernel should this program die.
+/// A process with its output in a file. Killed when dropped, and by the kernel should this program
+/// die.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -88,9 +102,11 @@ impl Process {
         let output = File::options().create(true).append(true).open(log);
         let output = output.with_context(|| format!("failed to open {}", log.display()))?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).kill_on_drop(true);
-        // SAFETY: prctl is async-signal-safe and only sets what the kernel does when the parent ends.
+        // SAFETY: prctl is async-signal-safe and only sets what the kernel does when the parent
+        // ends.
         unsafe {
-            command.pre_exec(|| prctl::set_pdeathsig(Signal::SIGKILL).map_err(std::io::Error::from));
+            command
+                .pre_exec(|| prctl::set_pdeathsig(Signal::SIGKILL).map_err(std::io::Error::from));
         }
         let child = command.spawn().with_context(|| format!("failed to start {name}"))?;
         Ok(Self { name: name.to_owned(), child, log: log.to_owned() })
@@ -139,7 +155,8 @@ impl Process {
         self.child.kill().await.with_context(|| format!("failed to kill {}", self.name))
     }
 
-    /// Kills the process without waiting for it, or with `silently` stops it, so that its sockets stay open.
+    /// Kills the process without waiting for it, or with `silently` stops it, so that its sockets
+    /// stay open.
     pub fn halt(&self, silently: bool) -> Result<()> {
         self.signal(if silently { Signal::SIGSTOP } else { Signal::SIGKILL })
     }
@@ -151,7 +168,8 @@ impl Process {
 
     fn signal(&self, signal: Signal) -> Result<()> {
         let pid = Pid::from_raw(i32::try_from(self.id()?)?);
-        nix::sys::signal::kill(pid, signal).with_context(|| format!("failed to signal {}", self.name))
+        nix::sys::signal::kill(pid, signal)
+            .with_context(|| format!("failed to signal {}", self.name))
     }
 
     /// The end of what the process printed.
@@ -181,15 +199,25 @@ impl Usage {
         };
         let status = read("status")?;
         let bytes = |field: &str| {
-            let kib: Option<f64> =
-                status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse().ok());
+            let kib: Option<f64> = status
+                .lines()
+                .find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse().ok());
             kib.map(|kib| kib * 1024.0).with_context(|| format!("no {field} in /proc/{id}/status"))
         };
         let stat = read("stat")?;
         // Fields 14 and 15, counted after the name, which may contain anything (proc(5)).
         let fields = stat.rsplit_once(") ").map(|(_, fields)| fields).unwrap_or_default();
-        let ticks: u64 = fields.split_whitespace().skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-        Ok(Self { resident: bytes("VmRSS:")?, anonymous: bytes("RssAnon:")?, cpu_seconds: ticks as f64 / TICKS_PER_SECOND })
+        let ticks: u64 = fields
+            .split_whitespace()
+            .skip(11)
+            .take(2)
+            .filter_map(|ticks| ticks.parse::<u64>().ok())
+            .sum();
+        Ok(Self {
+            resident: bytes("VmRSS:")?,
+            anonymous: bytes("RssAnon:")?,
+            cpu_seconds: ticks as f64 / TICKS_PER_SECOND,
+        })
     }
 }
 
@@ -200,6 +228,9 @@ mod tests {
     #[test]
     fn usage_of_this_process_is_known() {
         let usage = Usage::of(std::process::id()).unwrap();
-        assert!(usage.resident >= usage.anonymous && usage.anonymous > 0.0 && usage.cpu_seconds >= 0.0, "{usage:?}");
+        assert!(
+            usage.resident >= usage.anonymous && usage.anonymous > 0.0 && usage.cpu_seconds >= 0.0,
+            "{usage:?}"
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Six projects that others wrote, each built twice, tested, deployed and asked through the gateway. Their builds reach nothing but an
-//! index on this machine, over TLS with a CA of its own. `benches/projects/` has their pipeline files, and the script that fetches them.
+//! Six projects that others wrote, each built twice, tested, deployed and asked through the
+//! gateway. Their builds reach nothing but an index on this machine, over TLS with a CA of its own.
+//! `benches/projects/` has their pipeline files, and the script that fetches them.
 //!
 //! `PROJECTS=c,java` selects some of them.
 
@@ -40,7 +41,8 @@ const PROJECTS: [[&str; 4]; 6] = [
 const INDEX: &str = "index.test";
 
 /// The end of every pipeline file.
-const DEPLOY: &str = "\n[deploy.production]\nauto = [\"main\"]\nwaves = [\"100%\"]\nbake = \"1s\"\n";
+const DEPLOY: &str =
+    "\n[deploy.production]\nauto = [\"main\"]\nwaves = [\"100%\"]\nbake = \"1s\"\n";
 
 /// Time for each step: fetching, a build, a rollout.
 const WAIT_MAX: Duration = Duration::from_secs(15 * 60);
@@ -57,12 +59,17 @@ struct Site {
 
 pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     let all = PROJECTS.map(|[name, ..]| name).join(",");
-    let names = std::env::var("PROJECTS").unwrap_or_else(|_| if setup.quick { "python".to_owned() } else { all.clone() });
+    let names = std::env::var("PROJECTS")
+        .unwrap_or_else(|_| if setup.quick { "python".to_owned() } else { all.clone() });
     let find = |name: &str| {
-        PROJECTS.into_iter().find(|project| project[0] == name).with_context(|| format!("`{name}` is none of {all}"))
+        PROJECTS
+            .into_iter()
+            .find(|project| project[0] == name)
+            .with_context(|| format!("`{name}` is none of {all}"))
     };
     let projects = names.split(',').map(find).collect::<Result<Vec<_>>>()?;
-    let recipes = fs::canonicalize("benches/projects").context("run this benchmark in the root of the checkout")?;
+    let recipes = fs::canonicalize("benches/projects")
+        .context("run this benchmark in the root of the checkout")?;
     let folder = folder()?;
     let site = Site {
         recipes,
@@ -92,22 +99,33 @@ impl Site {
         let request = format!(
             "req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out ca.pem -subj /CN={INDEX} -addext subjectAltName=DNS:{INDEX}"
         );
-        output_of(Command::new("openssl").args(request.split(' ')).current_dir(&self.folder)).await?;
+        output_of(Command::new("openssl").args(request.split(' ')).current_dir(&self.folder))
+            .await?;
         let mut command = Command::new("/usr/bin/python3");
-        command.arg(self.recipes.join("index.py")).arg(self.index.port().to_string()).current_dir(&self.folder);
+        command
+            .arg(self.recipes.join("index.py"))
+            .arg(self.index.port().to_string())
+            .current_dir(&self.folder);
         let mut index = Process::start("the index", command, &self.folder.join("index.log"))?;
         index.listens(self.index).await?;
         Ok(index)
     }
 
     fn start_cluster(&self, setup: &Setup) -> Result<Process> {
-        let (config, ca_file, index) = (self.folder.join("runner.toml"), self.folder.join("ca.pem"), self.index);
+        let (config, ca_file, index) =
+            (self.folder.join("runner.toml"), self.folder.join("ca.pem"), self.index);
         fs::write(
             &config,
-            format!("[network]\nallow = ['{INDEX}', '{index}']\nhosts = {{ '{INDEX}' = '127.0.0.1' }}\nca_file = {ca_file:?}"),
+            format!(
+                "[network]\nallow = ['{INDEX}', '{index}']\nhosts = {{ '{INDEX}' = '127.0.0.1' }}\nca_file = {ca_file:?}"
+            ),
         )?;
         let mut command = swell(&setup.swell);
-        command.args(["dev", "--agents=1", "--runner-config"]).arg(config).arg("--data").arg(self.folder.join("data"));
+        command
+            .args(["dev", "--agents=1", "--runner-config"])
+            .arg(config)
+            .arg("--data")
+            .arg(self.folder.join("data"));
         command.args([format!("--listen={}", self.listen), format!("--gateway={}", self.gateway)]);
         command.arg(format!("--gateway-admin={}", free_address()?)).env("HOME", &self.folder);
         Process::start("swell dev", command, &self.folder.join("dev.log"))
@@ -116,7 +134,9 @@ impl Site {
     fn api(&self) -> Result<Api> {
         Ok(Api {
             server: self.listen,
-            token: fs::read_to_string(self.folder.join("data/server/tokens/admin"))?.trim().to_owned(),
+            token: fs::read_to_string(self.folder.join("data/server/tokens/admin"))?
+                .trim()
+                .to_owned(),
         })
     }
 
@@ -125,36 +145,77 @@ impl Site {
         api.post("/v1/repositories", &json!({ "name": name })).await?;
         api.post("/v1/pipelines", &json!({ "name": name, "source": { "hosted": name } })).await?;
         run_git(git, &source, &["init", "--quiet", "--initial-branch=main"]).await?;
-        for (before, (round, cache)) in [("first build", "miss"), ("second build", "hit")].into_iter().enumerate() {
+        for (before, (round, cache)) in
+            [("first build", "miss"), ("second build", "hit")].into_iter().enumerate()
+        {
             // Another tree, or the first artifact would be the answer.
             fs::write(source.join("round"), round)?;
             run_git(git, &source, &["add", "--all", "--force"]).await?;
             run_git(git, &source, &["commit", "--quiet", "--message", round]).await?;
-            run_git(git, &source, &["push", "--quiet", &format!("http://bench:{}@{}/git/{name}", api.token, api.server), "main"])
-                .await?;
+            run_git(
+                git,
+                &source,
+                &[
+                    "push",
+                    "--quiet",
+                    &format!("http://bench:{}@{}/git/{name}", api.token, api.server),
+                    "main",
+                ],
+            )
+            .await?;
             let build = ended(&api, "builds", name, before).await?;
             let attempt = &build["attempts"][0];
-            ensure!(build["state"] == "ready-to-deploy", "the {round} failed: {:#}", attempt["failure"]);
-            ensure!(attempt["caches"][0]["result"] == cache, "the cache of the {round} is no {cache}: {attempt:#}");
+            ensure!(
+                build["state"] == "ready-to-deploy",
+                "the {round} failed: {:#}",
+                attempt["failure"]
+            );
+            ensure!(
+                attempt["caches"][0]["result"] == cache,
+                "the cache of the {round} is no {cache}: {attempt:#}"
+            );
             let note = format!("cache {cache}, {:.1} MB from the index", received(attempt)? / 1e6);
             let rollout = ended(&api, "rollouts", name, before).await?;
             ensure!(rollout["state"] == "deployed", "the {round} was not deployed: {rollout:#}");
-            let (host, url) = (format!("Host: web.{name}.production"), format!("http://{}{path}", self.gateway));
-            let page =
-                output_of(Command::new("curl").args(["-fsS", "--noproxy", "*", "--retry", "3", "-H", &host, &url])).await?;
+            let (host, url) =
+                (format!("Host: web.{name}.production"), format!("http://{}{path}", self.gateway));
+            let page = output_of(Command::new("curl").args([
+                "-fsS",
+                "--noproxy",
+                "*",
+                "--retry",
+                "3",
+                "-H",
+                &host,
+                &url,
+            ]))
+            .await?;
             ensure!(page.contains(text), "the gateway answers without `{text}`: {page}");
             let seconds = |field: &str| build[field].as_f64().unwrap_or_default() / 1000.0;
-            report.alone(&format!("{title}, {round}"), &[seconds("ended_at") - seconds("created_at")], "s", None, &note)?;
+            report.alone(
+                &format!("{title}, {round}"),
+                &[seconds("ended_at") - seconds("created_at")],
+                "s",
+                None,
+                &note,
+            )?;
         }
         Ok(())
     }
 
-    /// Puts a project's packages into the index, and returns the folder with its sources and its pipeline file.
+    /// Puts a project's packages into the index, and returns the folder with its sources and its
+    /// pipeline file.
     async fn fetch(&self, name: &str) -> Result<PathBuf> {
-        let (source, scratch, index) = (self.folder.join(name), folder()?, format!("{INDEX}:{}", self.index.port()));
+        let (source, scratch, index) =
+            (self.folder.join(name), folder()?, format!("{INDEX}:{}", self.index.port()));
         let mut command = Command::new("bash");
-        command.arg(self.recipes.join("fetch.sh")).arg(name).arg(&source).arg(self.folder.join("index"));
-        output_of(command.env("INDEX_URL", format!("https://{index}")).current_dir(scratch.path())).await?;
+        command
+            .arg(self.recipes.join("fetch.sh"))
+            .arg(name)
+            .arg(&source)
+            .arg(self.folder.join("index"));
+        output_of(command.env("INDEX_URL", format!("https://{index}")).current_dir(scratch.path()))
+            .await?;
         let file = fs::read_to_string(self.recipes.join(name).with_extension("toml"))?;
         fs::write(source.join("swell.toml"), file.replace("@INDEX@", &index) + DEPLOY)?;
         Ok(source)
@@ -164,9 +225,18 @@ impl Site {
 /// Bytes that an attempt got from the index. It must have reached nothing else.
 fn received(attempt: &Value) -> Result<f64> {
     let ledger = &attempt["egress"];
-    let reached = || ledger["entries"].as_array().into_iter().flatten().filter(|entry| entry["outcome"] == "reached");
+    let reached = || {
+        ledger["entries"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|entry| entry["outcome"] == "reached")
+    };
     let is_contained = attempt["unisolated"].is_null() && ledger["incomplete"] == false;
-    ensure!(is_contained && reached().all(|entry| entry["host"] == INDEX), "more than the index was in reach: {attempt:#}");
+    ensure!(
+        is_contained && reached().all(|entry| entry["host"] == INDEX),
+        "more than the index was in reach: {attempt:#}"
+    );
     Ok(reached().filter_map(|entry| entry["received_bytes"].as_u64()).sum::<u64>() as f64)
 }
 
@@ -177,18 +247,28 @@ async fn ended(api: &Api, collection: &str, pipeline: &str, before: usize) -> Re
         let page = api.get(&format!("/v1/{collection}?pipeline={pipeline}")).await?;
         let items = page["items"].as_array().filter(|items| items.len() > before);
         let newest = items.into_iter().flatten().max_by_key(|item| item["created_at"].as_u64());
-        if let Some(id) = newest.filter(|item| item["ended"] == true).and_then(|item| item["id"].as_str()) {
+        if let Some(id) =
+            newest.filter(|item| item["ended"] == true).and_then(|item| item["id"].as_str())
+        {
             return Ok(api.get(&format!("/v1/{collection}/{id}")).await?);
         }
-        ensure!(Instant::now() < deadline, "the {collection} have not ended after {WAIT_MAX:?}: {page}");
+        ensure!(
+            Instant::now() < deadline,
+            "the {collection} have not ended after {WAIT_MAX:?}: {page}"
+        );
         sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn output_of(command: &mut Command) -> Result<String> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
-    let output =
-        timeout(WAIT_MAX, command.kill_on_drop(true).output()).await?.with_context(|| format!("failed to run {program}"))?;
-    ensure!(output.status.success(), "{program} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+    let output = timeout(WAIT_MAX, command.kill_on_drop(true).output())
+        .await?
+        .with_context(|| format!("failed to run {program}"))?;
+    ensure!(
+        output.status.success(),
+        "{program} failed: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -1,4 +1,5 @@
-//! What a benchmark prints: JSON lines on standard output, progress on standard error. Must not know what is measured.
+//! What a benchmark prints: JSON lines on standard output, progress on standard error. Must not
+//! know what is measured.
 
 use anyhow::{Context as _, Result};
 use serde_json::{Map, Value, json};
@@ -21,15 +22,25 @@ impl Report {
 
     /// Prints the peers and their versions; comes before any row.
     pub fn versions(&self, versions: &[(&str, String)]) {
-        let versions: Map<String, Value> =
-            versions.iter().map(|(program, version)| ((*program).to_owned(), json!(version))).collect();
+        let versions: Map<String, Value> = versions
+            .iter()
+            .map(|(program, version)| ((*program).to_owned(), json!(version)))
+            .collect();
         println!("{}", json!({ "versions": versions }));
     }
 
     /// Prints the medians of both sides and of the ratios of each round.
-    pub fn compared(&self, case: &str, rounds: &[Paired], unit: &str, goal: Option<Goal>, note: &str) -> Result<()> {
+    pub fn compared(
+        &self,
+        case: &str,
+        rounds: &[Paired],
+        unit: &str,
+        goal: Option<Goal>,
+        note: &str,
+    ) -> Result<()> {
         let values = |value: fn(&Paired) -> f64| rounds.iter().map(value).collect::<Vec<_>>();
-        let of = |values: Vec<f64>| median(&values).with_context(|| format!("{case} was not measured"));
+        let of =
+            |values: Vec<f64>| median(&values).with_context(|| format!("{case} was not measured"));
         let ours = of(values(|round| round.ours))?;
         let peer = of(values(|round| round.peer))?;
         let ratio = of(values(Paired::ratio))?;
@@ -38,13 +49,28 @@ impl Report {
     }
 
     /// Prints the median of what has no peer.
-    pub fn alone(&self, case: &str, values: &[f64], unit: &str, goal: Option<Goal>, note: &str) -> Result<()> {
+    pub fn alone(
+        &self,
+        case: &str,
+        values: &[f64],
+        unit: &str,
+        goal: Option<Goal>,
+        note: &str,
+    ) -> Result<()> {
         let ours = median(values).with_context(|| format!("{case} was not measured"))?;
         self.row(case, (ours, None), unit, goal, values.len(), note);
         Ok(())
     }
 
-    fn row(&self, case: &str, (ours, peer): (f64, Option<(f64, f64)>), unit: &str, goal: Option<Goal>, runs: usize, note: &str) {
+    fn row(
+        &self,
+        case: &str,
+        (ours, peer): (f64, Option<(f64, f64)>),
+        unit: &str,
+        goal: Option<Goal>,
+        runs: usize,
+        note: &str,
+    ) {
         let (peer, ratio) = peer.unzip();
         let met = goal.map(|goal| goal.is_met(ours, ratio));
         println!(

@@ -1,5 +1,6 @@
-//! A backup of 1 GiB of state, and the time from that file and its key to a server that is ready. The state is kept answers with random keys:
-//! records of the usual size that compress worse than real ones.
+//! A backup of 1 GiB of state, and the time from that file and its key to a server that is ready.
+//! The state is kept answers with random keys: records of the usual size that compress worse than
+//! real ones.
 
 use std::{fs, path::Path, time::Instant};
 
@@ -32,12 +33,21 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         require_disk(files.path())?;
     }
     let mut server = Server::start(setup).await?;
-    let (address, token, data) = (format!("http://{}", server.listen), server.admin_token()?, server.data());
+    let (address, token, data) =
+        (format!("http://{}", server.listen), server.admin_token()?, server.data());
     let seconds_of = async |line: &str| {
         let (mut command, began) = (swell(&setup.swell), Instant::now());
-        command.args(line.split(' ')).current_dir(files.path()).env("SWELL_ADDR", &address).env("SWELL_TOKEN", &token);
+        command
+            .args(line.split(' '))
+            .current_dir(files.path())
+            .env("SWELL_ADDR", &address)
+            .env("SWELL_TOKEN", &token);
         let output = command.env("SWELL_DATA", &data).kill_on_drop(true).output().await?;
-        ensure!(output.status.success(), "swell {line} failed: {}", String::from_utf8_lossy(&output.stderr));
+        ensure!(
+            output.status.success(),
+            "swell {line} failed: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         anyhow::Ok(began.elapsed().as_secs_f64())
     };
     server.kill().await?;
@@ -45,10 +55,18 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
     server.resume().await?;
     seconds_of("backup keygen key").await?;
     let created = seconds_of("backup create backup --to key.pub").await?;
-    let note =
-        format!("{mebibytes} MiB in {records} records, a file of {} MiB", fs::metadata(files.path().join("backup"))?.len() >> 20);
+    let note = format!(
+        "{mebibytes} MiB in {records} records, a file of {} MiB",
+        fs::metadata(files.path().join("backup"))?.len() >> 20
+    );
     report.alone("create", &[created], "s", None, &note)?;
-    report.alone("verify", &[seconds_of("backup verify backup --key key").await?], "s", None, &note)?;
+    report.alone(
+        "verify",
+        &[seconds_of("backup verify backup --key key").await?],
+        "s",
+        None,
+        &note,
+    )?;
     let mut restores = Vec::new();
     for _ in 0..setup.rounds(3) {
         server.kill().await?;
@@ -58,9 +76,21 @@ pub async fn run(setup: &Setup, report: Report) -> Result<()> {
         server.resume().await?;
         restores.push(began.elapsed().as_secs_f64());
     }
-    report.alone("restore, until the server is ready", &restores, "s", Some(Goal::Max(60.0)), &note)?;
+    report.alone(
+        "restore, until the server is ready",
+        &restores,
+        "s",
+        Some(Goal::Max(60.0)),
+        &note,
+    )?;
     let peak = getrusage(UsageWho::RUSAGE_CHILDREN)?.max_rss() as f64 / 1024.0;
-    report.alone("peak memory of any of these processes", &[peak], "MiB", Some(Goal::Max(512.0)), &note)?;
+    report.alone(
+        "peak memory of any of these processes",
+        &[peak],
+        "MiB",
+        Some(Goal::Max(512.0)),
+        &note,
+    )?;
     server.stop().await
 }
 
@@ -72,7 +102,8 @@ fn fill(data: &Path, bytes: usize) -> Result<u64> {
     while written < bytes {
         let mut tx = state.transaction();
         for index in records..records + RECORDS_AT_ONCE {
-            let (random, last_event) = (Digest::of(&u64::to_le_bytes(index)), EventSeq { index, ordinal: 0 });
+            let (random, last_event) =
+                (Digest::of(&u64::to_le_bytes(index)), EventSeq { index, ordinal: 0 });
             let outcome = Outcome {
                 subject: Subject::Artifact(Digest::of(&random.0)),
                 created: Vec::new(),

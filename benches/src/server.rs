@@ -1,4 +1,5 @@
-//! `swell server` on loopback with a temporary data folder. Knows how it is started and reached, not what is measured.
+//! `swell server` on loopback with a temporary data folder. Knows how it is started and reached,
+//! not what is measured.
 
 use std::{
     fs,
@@ -62,7 +63,8 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a server on `folder`, whose `data` somebody wrote and gave to [`found`], and waits until it is ready.
+    /// Starts a server on `folder`, whose `data` somebody wrote and gave to [`found`], and waits
+    /// until it is ready.
     pub async fn start_on(setup: &Setup, folder: tempfile::TempDir) -> Result<Self> {
         Self::new(setup, folder, &[])?.started().await
     }
@@ -70,13 +72,24 @@ impl Server {
     /// Starts a server that joins a cluster with `token`, and waits until it votes.
     pub async fn join(setup: &Setup, token: &str, arguments: &[&str]) -> Result<Self> {
         let name = format!("--name=joiner-{}", fastrand::u32(..));
-        Self::new(setup, folder()?, &[arguments, &["--join", token, &name]].concat())?.started().await
+        Self::new(setup, folder()?, &[arguments, &["--join", token, &name]].concat())?
+            .started()
+            .await
     }
 
     fn new(setup: &Setup, folder: tempfile::TempDir, arguments: &[&str]) -> Result<Self> {
         let arguments = arguments.iter().map(|argument| (*argument).to_owned()).collect();
-        let (program, listen, peer_listen) = (setup.swell.clone(), free_address()?, free_address()?);
-        Ok(Self { program, arguments, listen, peer_listen, process: None, folder, pushes: AtomicU64::new(0) })
+        let (program, listen, peer_listen) =
+            (setup.swell.clone(), free_address()?, free_address()?);
+        Ok(Self {
+            program,
+            arguments,
+            listen,
+            peer_listen,
+            process: None,
+            folder,
+            pushes: AtomicU64::new(0),
+        })
     }
 
     async fn started(mut self) -> Result<Self> {
@@ -101,17 +114,27 @@ impl Server {
         fs::write(&settings, "token_rate = 0\ntoken_concurrency = 0\n")?;
         let mut command = swell(&self.program);
         command.args(["server", "--data"]).arg(self.data());
-        command.arg(format!("--listen={}", self.listen)).arg(format!("--peer-listen={}", self.peer_listen));
+        command
+            .arg(format!("--listen={}", self.listen))
+            .arg(format!("--peer-listen={}", self.peer_listen));
         command.arg("--config").arg(settings).args(&self.arguments);
-        let mut process = Process::start("swell server", command, &self.folder.path().join("server.log"))?;
+        let mut process =
+            Process::start("swell server", command, &self.folder.path().join("server.log"))?;
         process.listens(self.listen).await?;
         let process = self.process.insert(process);
         let deadline = Instant::now() + READY_WITHIN;
         // Its tokens may not be written yet; whether it is ready anybody may ask.
-        let api = Api { server: (Ipv4Addr::LOCALHOST, self.listen.port()).into(), token: "none".to_owned() };
+        let api = Api {
+            server: (Ipv4Addr::LOCALHOST, self.listen.port()).into(),
+            token: "none".to_owned(),
+        };
         while !is_ready(&api).await {
             ensure!(process.runs()?, "swell server ended before it was ready: {}", process.tail());
-            ensure!(Instant::now() < deadline, "swell server is not ready after {READY_WITHIN:?}: {}", process.tail());
+            ensure!(
+                Instant::now() < deadline,
+                "swell server is not ready after {READY_WITHIN:?}: {}",
+                process.tail()
+            );
             sleep(Duration::from_millis(20)).await;
         }
         Ok(())
@@ -121,26 +144,40 @@ impl Server {
     pub fn condition(&mut self) -> String {
         let Some(process) = &mut self.process else { return "the server does not run".to_owned() };
         let runs = process.runs().unwrap_or_default();
-        format!("the server {}; the end of its log:\n{}", if runs { "runs" } else { "has ended" }, process.tail())
+        format!(
+            "the server {}; the end of its log:\n{}",
+            if runs { "runs" } else { "has ended" },
+            process.tail()
+        )
     }
 
     /// Creates a token and returns its secret. A gateway's is for all environments.
     pub async fn create_token(&self, role: Role, name: &str) -> Result<String> {
-        let request = json!({ "name": name, "role": role, "all_environments": role == Role::Gateway });
+        let request =
+            json!({ "name": name, "role": role, "all_environments": role == Role::Gateway });
         Ok(self.api()?.connect().await?.create_token(&request).await?)
     }
 
-    /// Creates a token with which so many simulated agents join the first zone. `arguments` of `swell cluster token` grant more.
+    /// Creates a token with which so many simulated agents join the first zone. `arguments` of
+    /// `swell cluster token` grant more.
     pub async fn join_token(&self, uses: u32, arguments: &[&str]) -> Result<String> {
-        let line = format!("cluster token --role agent --region simulated --zone zone-0 --uses {uses}");
+        let line =
+            format!("cluster token --role agent --region simulated --zone zone-0 --uses {uses}");
         let output = self.client()?.args(line.split(' ')).args(arguments).output().await?;
-        ensure!(output.status.success(), "swell cluster token failed: {}", String::from_utf8_lossy(&output.stderr));
+        ensure!(
+            output.status.success(),
+            "swell cluster token failed: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         Ok(String::from_utf8(output.stdout)?)
     }
 
     pub fn admin_token(&self) -> Result<String> {
         let path = self.data().join("tokens/admin");
-        Ok(fs::read_to_string(&path).with_context(|| format!("failed to read {}", path.display()))?.trim().to_owned())
+        Ok(fs::read_to_string(&path)
+            .with_context(|| format!("failed to read {}", path.display()))?
+            .trim()
+            .to_owned())
     }
 
     /// The API, as an admin.
@@ -151,7 +188,9 @@ impl Server {
     /// The client `swell`, as an admin of this server.
     pub fn client(&self) -> Result<Command> {
         let mut command = swell(&self.program);
-        command.env("SWELL_ADDR", format!("http://{}", self.listen)).env("SWELL_TOKEN", self.admin_token()?);
+        command
+            .env("SWELL_ADDR", format!("http://{}", self.listen))
+            .env("SWELL_TOKEN", self.admin_token()?);
         command.env("HOME", self.folder.path()).kill_on_drop(true);
         Ok(command)
     }
@@ -182,8 +221,14 @@ impl Server {
         Ok(())
     }
 
-    /// Makes a release of a folder with one file, described by the pipeline file `file`; the release's id.
-    pub async fn push(&self, pipeline: &str, file: &str, content: impl AsRef<[u8]>) -> Result<String> {
+    /// Makes a release of a folder with one file, described by the pipeline file `file`; the
+    /// release's id.
+    pub async fn push(
+        &self,
+        pipeline: &str,
+        file: &str,
+        content: impl AsRef<[u8]>,
+    ) -> Result<String> {
         let source = folder()?;
         let (toml, dir) = (source.path().join("swell.toml"), source.path().join("out"));
         fs::create_dir(&dir)?;
@@ -192,13 +237,28 @@ impl Server {
         // Each release is said to be built from a commit of its own.
         let commit = format!("{:040x}", self.pushes.fetch_add(1, Ordering::Relaxed) + 1);
         let mut command = self.client()?;
-        command.args(["artifact", "push", pipeline]).arg(&dir).args(["--commit", &commit, "--file"]).arg(&toml);
+        command
+            .args(["artifact", "push", pipeline])
+            .arg(&dir)
+            .args(["--commit", &commit, "--file"])
+            .arg(&toml);
         let output = command.output().await.context("failed to run swell artifact push")?;
-        ensure!(output.status.success(), "swell artifact push failed: {}", String::from_utf8_lossy(&output.stderr).trim());
-        let releases = self.api()?.get(&format!("/v1/releases?pipeline={pipeline}&limit=500")).await?;
+        ensure!(
+            output.status.success(),
+            "swell artifact push failed: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
+        let releases =
+            self.api()?.get(&format!("/v1/releases?pipeline={pipeline}&limit=500")).await?;
         let items = releases["items"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let number = |item: &Value| item["id"].as_str().and_then(|id| id.rsplit_once('@')?.1.parse::<u64>().ok());
-        let newest = items.iter().filter_map(number).max().with_context(|| format!("{pipeline} has no release after a push"))?;
+        let number = |item: &Value| {
+            item["id"].as_str().and_then(|id| id.rsplit_once('@')?.1.parse::<u64>().ok())
+        };
+        let newest = items
+            .iter()
+            .filter_map(number)
+            .max()
+            .with_context(|| format!("{pipeline} has no release after a push"))?;
         Ok(format!("{pipeline}@{newest}"))
     }
 
@@ -214,11 +274,16 @@ impl Server {
         let mut connection = self.api()?.connect().await?;
         let deadline = Instant::now() + limit;
         loop {
-            let shown = connection.json(hyper::Method::GET, &format!("/v1/rollouts/{rollout}"), None).await?;
+            let shown = connection
+                .json(hyper::Method::GET, &format!("/v1/rollouts/{rollout}"), None)
+                .await?;
             if shown["ended"] == true {
                 return Ok(shown["state"].as_str().unwrap_or_default().to_owned());
             }
-            ensure!(Instant::now() < deadline, "rollout {rollout} has not ended after {limit:?}: {shown}");
+            ensure!(
+                Instant::now() < deadline,
+                "rollout {rollout} has not ended after {limit:?}: {shown}"
+            );
             sleep(Duration::from_millis(50)).await;
         }
     }
@@ -226,8 +291,16 @@ impl Server {
 
 /// Founds a cluster in `data`, which is empty or holds a history on which no server has run.
 pub async fn found(program: &Path, data: &Path) -> Result<()> {
-    let output = swell(program).args(["cluster", "init", "--config=/dev/null", "--data"]).arg(data).output().await?;
-    ensure!(output.status.success(), "swell cluster init failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+    let output = swell(program)
+        .args(["cluster", "init", "--config=/dev/null", "--data"])
+        .arg(data)
+        .output()
+        .await?;
+    ensure!(
+        output.status.success(),
+        "swell cluster init failed: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
     Ok(())
 }
 
@@ -240,6 +313,9 @@ async fn is_ready(api: &Api) -> bool {
 /// The program, away from this user's settings.
 pub fn swell(program: &Path) -> Command {
     let mut command = Command::new(program);
-    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("LC_ALL", "C.UTF-8");
+    command
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+        .env("LC_ALL", "C.UTF-8");
     command
 }

@@ -1,10 +1,12 @@
-//! Durable commands a second: one or three servers beside as many etcd, with the same client at the leader, the same sizes and file
-//! system, and fsync in both. Our servers speak TLS with each other, and those of etcd do not.
+//! Durable commands a second: one or three servers beside as many etcd, with the same client at the
+//! leader, the same sizes and file system, and fsync in both. Our servers speak TLS with each
+//! other, and those of etcd do not.
 //!
-//! Ours is a command over the HTTP API that rewrites a small record whatever it was (an environment's freeze, with a reason of 256
-//! bytes): it passes authentication, the rules, the log and the state machine, and leaves an event. etcd's is a `Put` of 256 bytes, by the
-//! same client over its JSON API, and by a client of its own over gRPC, its fastest way. Each client has a connection and a record of its
-//! own.
+//! Ours is a command over the HTTP API that rewrites a small record whatever it was (an
+//! environment's freeze, with a reason of 256 bytes): it passes authentication, the rules, the log
+//! and the state machine, and leaves an event. etcd's is a `Put` of 256 bytes, by the same client
+//! over its JSON API, and by a client of its own over gRPC, its fastest way. Each client has a
+//! connection and a record of its own.
 
 use std::{fmt, future::Future, time::Duration};
 
@@ -40,32 +42,66 @@ pub async fn run(setup: &Setup, report: Report, servers: usize) -> Result<()> {
     report.versions(&[("etcd", version(&program, &["--version"]).await?)]);
     let peer_folder = folder()?;
     require_disk(peer_folder.path())?;
-    let cluster =
-        if servers == 1 { Cluster { servers: vec![Server::start(setup).await?] } } else { Cluster::start(setup, &[]).await? };
+    let cluster = if servers == 1 {
+        Cluster { servers: vec![Server::start(setup).await?] }
+    } else {
+        Cluster::start(setup, &[]).await?
+    };
     let etcd = Etcd::start(&program, peer_folder.path(), servers).await?;
-    create_environments(&cluster.servers[0].api()?, CLIENTS.into_iter().max().unwrap_or_default()).await?;
+    create_environments(&cluster.servers[0].api()?, CLIENTS.into_iter().max().unwrap_or_default())
+        .await?;
     for count in CLIENTS {
         let mut samples = Vec::new();
         for round in 0..setup.rounds(ROUNDS) {
             let api = cluster.servers[cluster.leader().await?].api()?;
-            let ours = measure(ours(&api, count).await?, setup.quick).await.context("measuring swell")?;
-            let json = measure(etcd_json(&etcd, count).await?, setup.quick).await.context("measuring etcd over JSON")?;
-            let grpc = measure(etcd_grpc(&etcd, count).await?, setup.quick).await.context("measuring etcd over gRPC")?;
-            eprintln!("{count} clients, round {}: swell {ours}, etcd over JSON {json}, over gRPC {grpc}", round + 1);
+            let ours =
+                measure(ours(&api, count).await?, setup.quick).await.context("measuring swell")?;
+            let json = measure(etcd_json(&etcd, count).await?, setup.quick)
+                .await
+                .context("measuring etcd over JSON")?;
+            let grpc = measure(etcd_grpc(&etcd, count).await?, setup.quick)
+                .await
+                .context("measuring etcd over gRPC")?;
+            eprintln!(
+                "{count} clients, round {}: swell {ours}, etcd over JSON {json}, over gRPC {grpc}",
+                round + 1
+            );
             samples.push((ours, json, grpc));
         }
         let goal = if count == 1 && servers == 1 { 1.0 } else { 1.5 };
         let clients = if count == 1 { "1 client".to_owned() } else { format!("{count} clients") };
-        for (way, peer) in
-            [("JSON", (|(_, json, _)| json) as fn(&(Sample, Sample, Sample)) -> &Sample), ("gRPC", |(.., grpc)| grpc)]
-        {
+        for (way, peer) in [
+            ("JSON", (|(_, json, _)| json) as fn(&(Sample, Sample, Sample)) -> &Sample),
+            ("gRPC", |(.., grpc)| grpc),
+        ] {
             let paired = |value: fn(&Sample) -> f64| {
-                samples.iter().map(|all| Paired { ours: value(&all.0), peer: value(peer(all)) }).collect::<Vec<_>>()
+                samples
+                    .iter()
+                    .map(|all| Paired { ours: value(&all.0), peer: value(peer(all)) })
+                    .collect::<Vec<_>>()
             };
             let note = format!("etcd over {way}, {VALUE_BYTES} bytes, fsync in both");
-            report.compared(&clients, &paired(|sample| sample.per_second), "commands/s", Some(Goal::MinRatio(goal)), &note)?;
-            report.compared(&format!("{clients}, median"), &paired(|sample| sample.p50_ms), "ms", None, &note)?;
-            report.compared(&format!("{clients}, 99th percentile"), &paired(|sample| sample.p99_ms), "ms", None, &note)?;
+            report.compared(
+                &clients,
+                &paired(|sample| sample.per_second),
+                "commands/s",
+                Some(Goal::MinRatio(goal)),
+                &note,
+            )?;
+            report.compared(
+                &format!("{clients}, median"),
+                &paired(|sample| sample.p50_ms),
+                "ms",
+                None,
+                &note,
+            )?;
+            report.compared(
+                &format!("{clients}, 99th percentile"),
+                &paired(|sample| sample.p99_ms),
+                "ms",
+                None,
+                &note,
+            )?;
         }
     }
     etcd.stop().await?;
@@ -119,7 +155,11 @@ impl Load {
     /// Ends the clients. Returns the time of the slowest write, or why one failed.
     pub async fn stop(self) -> Result<Duration> {
         self.stop.send_replace(true);
-        self.clients.join_all().await.into_iter().try_fold(Duration::ZERO, |slowest, client| Ok(slowest.max(client?)))
+        self.clients
+            .join_all()
+            .await
+            .into_iter()
+            .try_fold(Duration::ZERO, |slowest, client| Ok(slowest.max(client?)))
     }
 }
 
@@ -136,8 +176,14 @@ struct JsonClient {
 
 impl Client for JsonClient {
     async fn write(&mut self) -> Result<()> {
-        let (status, answer) = self.connection.send(Method::POST, &self.path, self.body.clone()).await?;
-        ensure!(status.is_success(), "{} was refused with {status}: {}", self.path, String::from_utf8_lossy(&answer));
+        let (status, answer) =
+            self.connection.send(Method::POST, &self.path, self.body.clone()).await?;
+        ensure!(
+            status.is_success(),
+            "{} was refused with {status}: {}",
+            self.path,
+            String::from_utf8_lossy(&answer)
+        );
         Ok(())
     }
 }
@@ -157,7 +203,11 @@ async fn etcd_json(etcd: &Etcd, count: usize) -> Result<Vec<JsonClient>> {
     let mut clients = Vec::new();
     for client in 0..count {
         let body = Bytes::from(put_json(environment(client).as_bytes(), &[b'x'; VALUE_BYTES]));
-        clients.push(JsonClient { connection: api.connect().await?, path: "/v3/kv/put".to_owned(), body });
+        clients.push(JsonClient {
+            connection: api.connect().await?,
+            path: "/v3/kv/put".to_owned(),
+            body,
+        });
     }
     Ok(clients)
 }

@@ -1,4 +1,5 @@
-//! A user of the HTTP API: one kept-alive connection, one request at a time. Knows paths and JSON, not what they mean.
+//! A user of the HTTP API: one kept-alive connection, one request at a time. Knows paths and JSON,
+//! not what they mean.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -39,9 +40,12 @@ impl Api {
         let bearer = HeaderValue::try_from(format!("Bearer {}", self.token));
         let mut bearer = bearer.map_err(|error| Error::Request(error.to_string()))?;
         bearer.set_sensitive(true);
-        let host = HeaderValue::try_from(server.to_string()).map_err(|error| Error::Request(error.to_string()))?;
+        let host = HeaderValue::try_from(server.to_string())
+            .map_err(|error| Error::Request(error.to_string()))?;
         let stream = open_tcp(server, 0).await?;
-        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|source| Error::Http { server, source })?;
+        let (sender, connection) = handshake(TokioIo::new(stream))
+            .await
+            .map_err(|source| Error::Http { server, source })?;
         let driver = tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "connection to the API ended");
@@ -89,7 +93,12 @@ impl Connection {
     ///
     /// # Errors
     /// When the connection breaks or the answer takes longer than a minute.
-    pub async fn send(&mut self, method: Method, path: &str, body: Bytes) -> Result<(StatusCode, Bytes), Error> {
+    pub async fn send(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), Error> {
         let server = self.server;
         let mut request = Request::builder().method(method).uri(path);
         if let Some(headers) = request.headers_mut() {
@@ -101,7 +110,8 @@ impl Connection {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             }
         }
-        let request = request.body(Full::new(body)).map_err(|error| Error::Request(error.to_string()))?;
+        let request =
+            request.body(Full::new(body)).map_err(|error| Error::Request(error.to_string()))?;
         let broken = |source| Error::Http { server, source };
         let answered = async {
             self.sender.ready().await.map_err(broken)?;
@@ -110,11 +120,13 @@ impl Connection {
             let body = answer.into_body().collect().await.map_err(broken)?.to_bytes();
             Ok((status, body))
         };
-        let timed_out = |_| Error::TimedOut { doing: format!("answering {path}"), limit: ANSWER_WITHIN };
+        let timed_out =
+            |_| Error::TimedOut { doing: format!("answering {path}"), limit: ANSWER_WITHIN };
         timeout(ANSWER_WITHIN, answered).await.map_err(timed_out)?
     }
 
-    /// Creates the token that `request` describes and returns its secret. Waits while the server limits the rate.
+    /// Creates the token that `request` describes and returns its secret. Waits while the server
+    /// limits the rate.
     ///
     /// # Errors
     /// When the connection breaks or the server refuses.
@@ -123,7 +135,10 @@ impl Connection {
             match self.json(Method::POST, "/v1/tokens", Some(request)).await {
                 Err(Error::Refused { status: 429, .. }) => sleep(Duration::from_secs(1)).await,
                 created => {
-                    let missing = || Error::Message { server: self.server, what: "a token without a secret".to_owned() };
+                    let missing = || Error::Message {
+                        server: self.server,
+                        what: "a token without a secret".to_owned(),
+                    };
                     return created?["token"].as_str().map(str::to_owned).ok_or_else(missing);
                 }
             }
@@ -135,13 +150,24 @@ impl Connection {
     ///
     /// # Errors
     /// When the connection breaks, the server refuses, or the answer is no JSON.
-    pub async fn json(&mut self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Error> {
+    pub async fn json(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, Error> {
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
         let (status, answer) = self.send(method.clone(), path, body).await?;
         if !status.is_success() {
             let answer = String::from_utf8_lossy(&answer).into_owned();
-            return Err(Error::Refused { method: method.to_string(), path: path.to_owned(), status: status.as_u16(), answer });
+            return Err(Error::Refused {
+                method: method.to_string(),
+                path: path.to_owned(),
+                status: status.as_u16(),
+                answer,
+            });
         }
-        serde_json::from_slice(&answer).map_err(|error| Error::Message { server: self.server, what: error.to_string() })
+        serde_json::from_slice(&answer)
+            .map_err(|error| Error::Message { server: self.server, what: error.to_string() })
     }
 }

@@ -1,4 +1,5 @@
-//! The clients that a server has beside its agents: gateways and watchers. Each connects again when its connection ends.
+//! The clients that a server has beside its agents: gateways and watchers. Each connects again when
+//! its connection ends.
 
 use std::time::Duration;
 
@@ -46,7 +47,10 @@ impl Clients {
 
     /// Sums up what the clients received.
     pub fn totals(&self) -> ClientTotals {
-        ClientTotals { route_frames: self.routes.borrow().frames, events: self.events.borrow().events }
+        ClientTotals {
+            route_frames: self.routes.borrow().frames,
+            events: self.events.borrow().events,
+        }
     }
 }
 

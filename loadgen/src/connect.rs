@@ -1,4 +1,5 @@
-//! Connections by the tens of thousands: descriptors, source addresses and small buffers. Knows nothing of what is said over them.
+//! Connections by the tens of thousands: descriptors, source addresses and small buffers. Knows
+//! nothing of what is said over them.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -21,8 +22,9 @@ use crate::Error;
 /// Time for each step of a session. A server that admits tens of thousands at once makes some wait.
 const CONNECT_WITHIN: Duration = Duration::from_secs(30);
 
-/// Connections from one source address to one server. Linux has 28,232 ephemeral ports by default and tries the even ones first: once those
-/// are used up, each further connection takes milliseconds of searching.
+/// Connections from one source address to one server. Linux has 28,232 ephemeral ports by default
+/// and tries the even ones first: once those are used up, each further connection takes
+/// milliseconds of searching.
 const CONNECTIONS_PER_ADDRESS: u32 = 2_000;
 
 /// Descriptors that a process needs besides its connections.
@@ -45,10 +47,12 @@ pub fn allow(connections: u32) -> Result<(), Error> {
         return setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).map_err(Error::Limit);
     }
     // Root may raise the hard limit too.
-    setrlimit(Resource::RLIMIT_NOFILE, wanted, wanted).map_err(|_| Error::OpenFiles { wanted, hard })
+    setrlimit(Resource::RLIMIT_NOFILE, wanted, wanted)
+        .map_err(|_| Error::OpenFiles { wanted, hard })
 }
 
-/// The loopback address from which connection `number` comes; other servers than loopback ones are reached as the system likes.
+/// The loopback address from which connection `number` comes; other servers than loopback ones are
+/// reached as the system likes.
 fn source(number: u32, server: SocketAddr) -> Option<IpAddr> {
     let offset = number / CONNECTIONS_PER_ADDRESS;
     (server.ip().is_loopback() && server.is_ipv4() && offset > 0)
@@ -72,7 +76,8 @@ async fn tcp(server: SocketAddr, number: u32) -> std::io::Result<TcpStream> {
 /// # Errors
 /// When the server does not accept it in time.
 pub async fn open_tcp(server: SocketAddr, number: u32) -> Result<TcpStream, Error> {
-    let timed_out = |_| Error::TimedOut { doing: format!("connecting to {server}"), limit: CONNECT_WITHIN };
+    let timed_out =
+        |_| Error::TimedOut { doing: format!("connecting to {server}"), limit: CONNECT_WITHIN };
     let connected = timeout(CONNECT_WITHIN, tcp(server, number)).await.map_err(timed_out)?;
     connected.map_err(|source| Error::Connect { server, source })
 }
@@ -88,7 +93,8 @@ pub async fn open_session<In: DeserializeOwned, Out: Serialize>(
     credential: &Credential,
 ) -> Result<Session<In, Out>, Error> {
     let stream = open_tcp(server, number).await?;
-    let client = Client { step_timeout: CONNECT_WITHIN, buffer_bytes: Some(BUFFER_BYTES), ..*client };
+    let client =
+        Client { step_timeout: CONNECT_WITHIN, buffer_bytes: Some(BUFFER_BYTES), ..*client };
     Ok(Session::over(&client, &server.to_string(), stream, credential).await?)
 }
 

@@ -1,5 +1,5 @@
-//! What the generator saw: how many sessions are open, what went over them, and when targets were assigned a release and settled on it.
-//! Must not know how it came about.
+//! What the generator saw: how many sessions are open, what went over them, and when targets were
+//! assigned a release and settled on it. Must not know how it came about.
 
 use std::{
     collections::BTreeMap,
@@ -145,10 +145,18 @@ impl Counters {
         let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
         for notice in notices {
             match notice {
-                Notice::Assigned(release) => timeline.releases.entry(release).or_default().assigned.record(now),
-                Notice::Removed(pipeline) => timeline.removed.entry(pipeline).or_default().record(now),
-                Notice::Healthy(release) => timeline.releases.entry(release).or_default().healthy.record(now),
-                Notice::Failed(release) => timeline.releases.entry(release).or_default().failed.record(now),
+                Notice::Assigned(release) => {
+                    timeline.releases.entry(release).or_default().assigned.record(now)
+                }
+                Notice::Removed(pipeline) => {
+                    timeline.removed.entry(pipeline).or_default().record(now)
+                }
+                Notice::Healthy(release) => {
+                    timeline.releases.entry(release).or_default().healthy.record(now)
+                }
+                Notice::Failed(release) => {
+                    timeline.releases.entry(release).or_default().failed.record(now)
+                }
             }
         }
         drop(timeline);
@@ -160,7 +168,8 @@ impl Counters {
         *self.timeline.lock().unwrap_or_else(PoisonError::into_inner) = Timeline::default();
     }
 
-    /// Takes what happened to each release since the last call, for a process that sums up several generators.
+    /// Takes what happened to each release since the last call, for a process that sums up several
+    /// generators.
     pub fn take_releases(&self) -> BTreeMap<ReleaseId, ReleaseSpans> {
         std::mem::take(&mut self.timeline.lock().unwrap_or_else(PoisonError::into_inner).releases)
     }
@@ -213,7 +222,8 @@ impl Counters {
                 changed.await;
             }
         };
-        let timed_out = |_| Error::TimedOut { doing: format!("{doing} ({:?})", self.totals()), limit };
+        let timed_out =
+            |_| Error::TimedOut { doing: format!("{doing} ({:?})", self.totals()), limit };
         timeout(limit, holds).await.map_err(timed_out)
     }
 }

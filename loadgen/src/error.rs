@@ -34,7 +34,9 @@ pub enum Error {
         limit: Duration,
     },
     /// A message of another protocol, or an answer that is no JSON.
-    #[error("failed to read a message of {server}: {what}; build generator and server from the same commit")]
+    #[error(
+        "failed to read a message of {server}: {what}; build generator and server from the same commit"
+    )]
     Message {
         /// The server.
         server: SocketAddr,
@@ -65,7 +67,9 @@ pub enum Error {
     #[error("failed to make a request: {0}; correct the token or the path")]
     Request(String),
     /// This process may not have as many connections.
-    #[error("{wanted} open files are needed and {hard} are allowed; raise the hard limit with `ulimit -Hn {wanted}`")]
+    #[error(
+        "{wanted} open files are needed and {hard} are allowed; raise the hard limit with `ulimit -Hn {wanted}`"
+    )]
     OpenFiles {
         /// Descriptors needed.
         wanted: u64,

@@ -1,4 +1,5 @@
-//! Many simulated agents against one cluster: their names and places, how they come, and how they come back. Must not know what is said.
+//! Many simulated agents against one cluster: their names and places, how they come, and how they
+//! come back. Must not know what is said.
 
 use std::{
     collections::BTreeMap,
@@ -65,7 +66,8 @@ pub struct FleetOptions {
 }
 
 impl FleetOptions {
-    /// `agents` of them, spread over three zones, at addresses that nothing is reached at, opened within a second for each 1,000.
+    /// `agents` of them, spread over three zones, at addresses that nothing is reached at, opened
+    /// within a second for each 1,000.
     pub fn new(server: SocketAddr, agents: u32) -> Self {
         Self {
             servers: vec![server],
@@ -82,40 +84,64 @@ impl FleetOptions {
         }
     }
 
-    /// Creates a token for each agent, bound to its name, place, labels and address. `admin` has an administrator's token.
+    /// Creates a token for each agent, bound to its name, place, labels and address. `admin` has an
+    /// administrator's token.
     ///
     /// # Errors
     /// When the server cannot be reached or refuses.
     pub async fn enrolled(self, admin: &Api) -> Result<Self, Error> {
-        let created = try_join_all((0..ENROLLING_AT_ONCE).map(|share| self.enroll(admin, share))).await?;
+        let created =
+            try_join_all((0..ENROLLING_AT_ONCE).map(|share| self.enroll(admin, share))).await?;
         Ok(Self { credentials: Arc::new(created.into_iter().flatten().collect()), ..self })
     }
 
-    /// Lets each agent join with `token` and a key of its own, for sessions over TLS. Their addresses are then on loopback, as their
-    /// connections must be: a machine that joined has no other address than its own.
+    /// Lets each agent join with `token` and a key of its own, for sessions over TLS. Their
+    /// addresses are then on loopback, as their connections must be: a machine that joined has no
+    /// other address than its own.
     ///
     /// # Errors
     /// When no server can be reached, or the token has too few uses.
     pub async fn joined(mut self, token: &JoinToken) -> Result<Self, Error> {
         self.first_address = Ipv4Addr::new(127, 1, 0, 1);
-        let joins = stream::iter(self.first..self.first.saturating_add(self.agents)).map(|number| self.join(token, number));
+        let joins = stream::iter(self.first..self.first.saturating_add(self.agents))
+            .map(|number| self.join(token, number));
         let credentials = joins.buffer_unordered(JOINING_AT_ONCE).try_collect().await?;
         Ok(Self { credentials: Arc::new(credentials), ..self })
     }
 
-    async fn join(&self, token: &JoinToken, number: u32) -> Result<(TargetName, Credential), Error> {
+    async fn join(
+        &self,
+        token: &JoinToken,
+        number: u32,
+    ) -> Result<(TargetName, Credential), Error> {
         let target = self.target(number).map_err(|error| Error::Request(error.to_string()))?;
         let TargetInfo { name, region, zone, labels, address, .. } = target.hello().info;
-        let applicant =
-            Applicant::Agent { name: name.to_string(), region: Some(region), zone: Some(zone), labels, address: Some(address) };
+        let applicant = Applicant::Agent {
+            name: name.to_string(),
+            region: Some(region),
+            zone: Some(zone),
+            labels,
+            address: Some(address),
+        };
         let key = MachineKey::in_memory().map_err(JoinError::from)?;
         Ok((name, Credential::Key(swell_session::join(key, token, applicant).await?)))
     }
 
-    async fn enroll(&self, admin: &Api, share: usize) -> Result<Vec<(TargetName, Credential)>, Error> {
+    async fn enroll(
+        &self,
+        admin: &Api,
+        share: usize,
+    ) -> Result<Vec<(TargetName, Credential)>, Error> {
         let (mut connection, mut tokens) = (admin.connect().await?, Vec::new());
-        for number in (self.first..self.first.saturating_add(self.agents)).skip(share).step_by(ENROLLING_AT_ONCE) {
-            let info = self.target(number).map_err(|error| Error::Request(error.to_string()))?.hello().info;
+        for number in (self.first..self.first.saturating_add(self.agents))
+            .skip(share)
+            .step_by(ENROLLING_AT_ONCE)
+        {
+            let info = self
+                .target(number)
+                .map_err(|error| Error::Request(error.to_string()))?
+                .hello()
+                .info;
             let request = json!({
                 "name": info.name, "role": "agent", "region": info.region, "zone": info.zone, "labels": info.labels,
                 "addresses": [info.address],
@@ -134,11 +160,15 @@ impl FleetOptions {
             region: self.region.clone(),
             zone: format!("zone-{}", number % self.zones.max(1)),
             labels: self.labels.clone(),
-            address: IpAddr::V4(Ipv4Addr::from_bits(self.first_address.to_bits().wrapping_add(number))),
+            address: IpAddr::V4(Ipv4Addr::from_bits(
+                self.first_address.to_bits().wrapping_add(number),
+            )),
             ports: PortRange::default(),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        let mut random = fastrand::Rng::with_seed(self.seed ^ u64::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let mut random = fastrand::Rng::with_seed(
+            self.seed ^ u64::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15),
+        );
         let agent = AgentId(format!("{:032x}", random.u128(..)));
         Ok(SimulatedTarget::new(info, agent, random.u64(..)))
     }
@@ -183,7 +213,9 @@ impl Fleet {
     /// [`Error::TimedOut`] after `limit`.
     pub async fn connected(&self, limit: Duration) -> Result<(), Error> {
         let all = u64::from(self.options.agents);
-        self.counters().wait(&format!("connecting {all} agents"), limit, |totals, _| totals.connected == all).await
+        self.counters()
+            .wait(&format!("connecting {all} agents"), limit, |totals, _| totals.connected == all)
+            .await
     }
 
     /// Ends all sessions; the agents remember what they run.
@@ -252,7 +284,8 @@ async fn keep(
         }
         wait = Backoff::AGENT.after_loss(lost_at.elapsed(), random.f64());
         match ended {
-            Ok(End::Busy(retry_after)) | Err(Error::Session(SessionError::Busy { retry_after, .. })) => {
+            Ok(End::Busy(retry_after))
+            | Err(Error::Session(SessionError::Busy { retry_after, .. })) => {
                 shared.counters.count(&shared.counters.busy);
                 wait = Backoff::AGENT.after_busy(retry_after, random.f64());
             }

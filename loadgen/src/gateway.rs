@@ -1,4 +1,5 @@
-//! A simulated gateway: it takes every update of its routes and says by which it would serve. It keeps no routes and forwards nothing.
+//! A simulated gateway: it takes every update of its routes and says by which it would serve. It
+//! keeps no routes and forwards nothing.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -34,7 +35,12 @@ pub struct Received {
 ///
 /// # Errors
 /// Always: why the session ended.
-pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::Sender<Received>) -> Result<(), Error> {
+pub async fn run(
+    server: SocketAddr,
+    token: &str,
+    name: &str,
+    received: &watch::Sender<Received>,
+) -> Result<(), Error> {
     let mut session: Session<ServerToGateway, GatewayToServer> =
         open_session(&Client::GATEWAY, server, 0, &Credential::Token(token.to_owned())).await?;
     let mut state_version = StateVersion::default();
@@ -70,18 +76,23 @@ pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::
         match session.decode(&frame)? {
             ServerToGateway::Routes(update) => {
                 received.send_modify(|received| received.frames += 1);
-                trials.retain(|service, _| !update.removed.contains(service) && !update.services.contains_key(service));
-                trials.extend(
-                    update.services.iter().filter_map(|(service, route)| Some((service.clone(), idle_trial(service, route)?))),
-                );
+                trials.retain(|service, _| {
+                    !update.removed.contains(service) && !update.services.contains_key(service)
+                });
+                trials.extend(update.services.iter().filter_map(|(service, route)| {
+                    Some((service.clone(), idle_trial(service, route)?))
+                }));
                 if !update.more {
                     state_version = update.to;
-                    // At once, as a real one does: agents wait for it before they end old instances.
+                    // At once, as a real one does: agents wait for it before they end old
+                    // instances.
                     session.send(&GatewayToServer::Routed { state_version }).await?;
                 }
             }
             ServerToGateway::Heartbeat => {}
-            ServerToGateway::Refused(_) | ServerToGateway::Busy { .. } => return Err(Error::Closed { server }),
+            ServerToGateway::Refused(_) | ServerToGateway::Busy { .. } => {
+                return Err(Error::Closed { server });
+            }
         }
         received.send_modify(|received| {
             received.bytes += frame.len() as u64;
@@ -90,7 +101,8 @@ pub async fn run(server: SocketAddr, token: &str, name: &str, received: &watch::
     }
 }
 
-/// What a gateway without users reports on a service whose split is on trial. Without a report the rollout would pause.
+/// What a gateway without users reports on a service whose split is on trial. Without a report the
+/// rollout would pause.
 fn idle_trial(service: &ServiceKey, route: &ServiceRoute) -> Option<TrialReport> {
     let split = route.split.as_ref().filter(|split| split.trial().is_some())?;
     Some(TrialReport {

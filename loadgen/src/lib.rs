@@ -1,6 +1,6 @@
-//! Simulated clients of a Groundswell server, by the tens of thousands in one process: agents whose instances are simulated, gateways,
-//! runners, and watchers of events. The connections and the messages are real.
-//! Used by benchmarks and by hand (`swell-loadgen`).
+//! Simulated clients of a Groundswell server, by the tens of thousands in one process: agents whose
+//! instances are simulated, gateways, runners, and watchers of events. The connections and the
+//! messages are real. Used by benchmarks and by hand (`swell-loadgen`).
 //!
 //! It must not know how a server works: it sees what an agent, a gateway or a user sees.
 

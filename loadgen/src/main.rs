@@ -1,4 +1,5 @@
-//! `swell-loadgen`: simulated agents against a cluster, by hand. Prints its totals every few seconds until Ctrl-C.
+//! `swell-loadgen`: simulated agents against a cluster, by hand. Prints its totals every few
+//! seconds until Ctrl-C.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -23,12 +24,19 @@ struct Args {
     #[arg(long, env = "SWELL_JOIN", value_name = "TOKEN", hide_env_values = true)]
     join: Option<String>,
     /// Token of an administrator, with which one is created for each agent
-    #[arg(long, env = "SWELL_TOKEN", value_name = "TOKEN", hide_env_values = true, required_unless_present = "join")]
+    #[arg(
+        long,
+        env = "SWELL_TOKEN",
+        value_name = "TOKEN",
+        hide_env_values = true,
+        required_unless_present = "join"
+    )]
     token: Option<String>,
     /// Number of agents
     #[arg(long, default_value_t = 1000, value_name = "N")]
     agents: u32,
-    /// Number of the first agent; several generators share a fleet by beginning at different numbers
+    /// Number of the first agent; several generators share a fleet by beginning at different
+    /// numbers
     #[arg(long, default_value_t = 0, value_name = "N")]
     first: u32,
     /// Region of every agent; they are spread over three zones of it

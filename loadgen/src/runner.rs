@@ -1,4 +1,5 @@
-//! The session of a simulated runner with room for a thousand builds. Knows nothing of what becomes of its attempts.
+//! The session of a simulated runner with room for a thousand builds. Knows nothing of what becomes
+//! of its attempts.
 
 use swell_model::{
     build::{
@@ -14,7 +15,8 @@ use tokio::{sync::mpsc, time::timeout};
 
 use crate::{Error, api::Api, connect::open_session};
 
-/// Passes each attempt that is assigned to `assigned` once, and claims to work on it until the server takes it back.
+/// Passes each attempt that is assigned to `assigned` once, and claims to work on it until the
+/// server takes it back.
 ///
 /// # Errors
 /// Why the session ended, unless `assigned` was closed.
@@ -22,12 +24,15 @@ pub async fn run(api: &Api, assigned: mpsc::Sender<Assignment>) -> Result<(), Er
     let mut session: Session<ServerToRunner, RunnerToServer> =
         open_session(&Client::RUNNER, api.server, 0, &Credential::Token(api.token.clone())).await?;
     let resources = Resources { cpu_millis: 1_000_000, memory: ByteSize(1 << 40) };
-    session.send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, info: resources.into() }).await?;
+    session
+        .send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, info: resources.into() })
+        .await?;
     let mut status = RunnerStatus { accepts_work: true, ..RunnerStatus::default() };
     loop {
         if let Ok(frame) = timeout(RUNNER_HEARTBEAT_EVERY.as_duration(), session.receive()).await {
             let ServerToRunner::Assignments(all) = session.decode(&frame?)? else { continue };
-            let known = std::mem::replace(&mut status.attempts, all.iter().map(Assignment::key).collect());
+            let known =
+                std::mem::replace(&mut status.attempts, all.iter().map(Assignment::key).collect());
             for new in all.into_iter().filter(|assignment| !known.contains(&assignment.key())) {
                 if assigned.send(new).await.is_err() {
                     return Ok(());

@@ -1,5 +1,5 @@
-//! The session of one simulated agent, from its hello to its end. Must not know what instances do: it carries a [`SimulatedTarget`]'s
-//! messages and tells it what the server says.
+//! The session of one simulated agent, from its hello to its end. Must not know what instances do:
+//! it carries a [`SimulatedTarget`]'s messages and tells it what the server says.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -47,8 +47,8 @@ impl Shared {
     }
 }
 
-/// Runs the generator's `number`-th session until the server ends it. It is with the first of `servers` that opens one. `welcomed`
-/// is set when the server has let the agent in.
+/// Runs the generator's `number`-th session until the server ends it. It is with the first of
+/// `servers` that opens one. `welcomed` is set when the server has let the agent in.
 ///
 /// # Errors
 /// When it cannot be opened, breaks, or the server is silent for too long.
@@ -59,7 +59,8 @@ pub async fn run(
     target: &mut SimulatedTarget,
     welcomed: &mut bool,
 ) -> Result<End, Error> {
-    let credential = shared.credentials.get(target.name()).cloned().unwrap_or(Credential::Token(String::new()));
+    let credential =
+        shared.credentials.get(target.name()).cloned().unwrap_or(Credential::Token(String::new()));
     let mut session = AgentSession::open(shared, servers, number, &credential).await?;
     session.send(&AgentToServer::Hello(target.hello())).await?;
     match session.receive().await? {
@@ -99,7 +100,9 @@ pub async fn run(
             ServerToAgent::Acknowledged { sequence } => target.acknowledged(sequence),
             ServerToAgent::Flags { .. } => Counters::add(&shared.counters.flag_frames, 1),
             // Simulated instances print nothing, and their agents fetch nothing and run no task.
-            ServerToAgent::ReadLogs(_) | ServerToAgent::Distribution(_) | ServerToAgent::Tasks(_) => {}
+            ServerToAgent::ReadLogs(_)
+            | ServerToAgent::Distribution(_)
+            | ServerToAgent::Tasks(_) => {}
             ServerToAgent::Routed { sequence } => target.routed(sequence),
             ServerToAgent::Heartbeat => session.send(&AgentToServer::Heartbeat).await?,
             ServerToAgent::Refused(refusal) => return Ok(End::Refused(refusal)),
@@ -125,7 +128,12 @@ struct AgentSession<'s> {
 }
 
 impl<'s> AgentSession<'s> {
-    async fn open(shared: &'s Shared, servers: &[SocketAddr], number: u32, credential: &Credential) -> Result<Self, Error> {
+    async fn open(
+        shared: &'s Shared,
+        servers: &[SocketAddr],
+        number: u32,
+        credential: &Credential,
+    ) -> Result<Self, Error> {
         let mut failed = Error::from(SessionError::NoServers);
         for server in servers {
             match open_session(&Client::AGENT, *server, number, credential).await {
@@ -138,7 +146,8 @@ impl<'s> AgentSession<'s> {
 
     async fn report(&mut self, message: Message) -> Result<(), Error> {
         Counters::add(&self.shared.counters.report_frames, 1);
-        self.send(&AgentToServer::Report { sequence: message.sequence, reports: message.reports }).await
+        self.send(&AgentToServer::Report { sequence: message.sequence, reports: message.reports })
+            .await
     }
 
     async fn send(&mut self, message: &AgentToServer) -> Result<(), Error> {

@@ -1,9 +1,11 @@
-//! One simulated target: what it should run, what its instances do, and which reports a server has not acknowledged. A pure state machine
-//! of desired states, acknowledgements and time; must not know of sockets or of other targets.
+//! One simulated target: what it should run, what its instances do, and which reports a server has
+//! not acknowledged. A pure state machine of desired states, acknowledgements and time; must not
+//! know of sockets or of other targets.
 //!
-//! Instances behave as their service's environment says ([`START_MS`], [`FAIL_PERCENT`], [`STALL_PERCENT`]), so that a release's pipeline file decides, on
-//! every target the same for the same seed. As a real agent's would, a new instance starts beside the old one, which serves until the
-//! new one is healthy and drains until gateways no longer route to it.
+//! Instances behave as their service's environment says ([`START_MS`], [`FAIL_PERCENT`],
+//! [`STALL_PERCENT`]), so that a release's pipeline file decides, on every target the same for the
+//! same seed. As a real agent's would, a new instance starts beside the old one, which serves until
+//! the new one is healthy and drains until gateways no longer route to it.
 
 use std::{
     cell::RefCell,
@@ -15,7 +17,10 @@ use swell_model::{
     digest::Digest,
     fleet::{
         TargetInfo,
-        observation::{AssignedBy, InstanceObserved, InstanceState, Progress, Report, ReportsHash, TargetFailure},
+        observation::{
+            AssignedBy, InstanceObserved, InstanceState, Progress, Report, ReportsHash,
+            TargetFailure,
+        },
     },
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, ServiceName, TargetName},
     rollout::assignment::{DesiredChange, DesiredRelease, DesiredTarget, StateVersion},
@@ -24,16 +29,20 @@ use swell_model::{
 
 use crate::counters::Notice;
 
-/// Environment variable of a service: how long its instances take until they are healthy, in milliseconds.
+/// Environment variable of a service: how long its instances take until they are healthy, in
+/// milliseconds.
 pub const START_MS: &str = "SIMULATED_START_MS";
 
-/// Environment variable of a service: the share of targets on which its instances never become healthy, 0 to 100.
+/// Environment variable of a service: the share of targets on which its instances never become
+/// healthy, 0 to 100.
 pub const FAIL_PERCENT: &str = "SIMULATED_FAIL_PERCENT";
 
-/// Environment variable of a service: the share of targets, besides, on which its instances neither become healthy nor fail, 0 to 100.
+/// Environment variable of a service: the share of targets, besides, on which its instances neither
+/// become healthy nor fail, 0 to 100.
 pub const STALL_PERCENT: &str = "SIMULATED_STALL_PERCENT";
 
-/// How long an instance that left waits for gateways, in milliseconds, should no server say that they know.
+/// How long an instance that left waits for gateways, in milliseconds, should no server say that
+/// they know.
 const DRAIN_MAX_MS: u64 = 10_000;
 
 /// Output that a failure carries, in bytes: what a crashing program prints.
@@ -57,7 +66,8 @@ pub struct SimulatedTarget {
     desired_hash: Option<Digest>,
     assigned_by: BTreeMap<PipelineName, AssignedBy>,
     pipelines: BTreeMap<PipelineName, Pipeline>,
-    /// Pipelines with instances that start or drain. A frame costs the same however many others there are.
+    /// Pipelines with instances that start or drain. A frame costs the same however many others
+    /// there are.
     changing: Vec<PipelineName>,
     outbox: Vec<PipelineName>,
     unacknowledged: VecDeque<Message>,
@@ -100,7 +110,8 @@ struct Draining {
 }
 
 impl SimulatedTarget {
-    /// A target that runs nothing. `seed` decides together with a release whether its instances fail here.
+    /// A target that runs nothing. `seed` decides together with a release whether its instances
+    /// fail here.
     pub fn new(info: TargetInfo, agent: AgentId, seed: u64) -> Self {
         Self {
             info,
@@ -126,7 +137,8 @@ impl SimulatedTarget {
     /// The first message of a session.
     pub fn hello(&self) -> AgentHello {
         let reports = self.pipelines.values().filter_map(|pipeline| pipeline.latest.as_ref());
-        let reports_hash = ReportsHash(reports.map(|report| hash_of(report).0).fold(0, u128::wrapping_add));
+        let reports_hash =
+            ReportsHash(reports.map(|report| hash_of(report).0).fold(0, u128::wrapping_add));
         AgentHello {
             version: PROTOCOL_VERSION,
             info: self.info.clone(),
@@ -140,14 +152,25 @@ impl SimulatedTarget {
         }
     }
 
-    /// A session is open. Returns what must be sent again, in order; unless the server knows all reports, the others are due too.
+    /// A session is open. Returns what must be sent again, in order; unless the server knows all
+    /// reports, the others are due too.
     pub fn welcomed(&mut self, reports_known: bool) -> Vec<Message> {
         if !reports_known {
             let is_on_its_way = |name: &PipelineName| {
-                self.unacknowledged.iter().flat_map(|message| &message.reports).any(|r| r.pipeline == *name)
+                self.unacknowledged
+                    .iter()
+                    .flat_map(|message| &message.reports)
+                    .any(|r| r.pipeline == *name)
             };
-            let said = self.pipelines.iter().filter(|(_, pipeline)| pipeline.latest.is_some()).map(|(name, _)| name);
-            let missing: Vec<_> = said.filter(|name| !is_on_its_way(name) && !self.outbox.contains(name)).cloned().collect();
+            let said = self
+                .pipelines
+                .iter()
+                .filter(|(_, pipeline)| pipeline.latest.is_some())
+                .map(|(name, _)| name);
+            let missing: Vec<_> = said
+                .filter(|name| !is_on_its_way(name) && !self.outbox.contains(name))
+                .cloned()
+                .collect();
             self.outbox.extend(missing);
         }
         self.unacknowledged.iter().cloned().collect()
@@ -158,19 +181,32 @@ impl SimulatedTarget {
         self.follow_part(desired, &BTreeSet::new(), desired.hash(), now);
     }
 
-    /// The same for a change of the desired state before. Nothing is kept of what did not change: it runs.
-    pub fn follow_change(&mut self, DesiredChange { desired, unchanged, hash }: &DesiredChange, now: u64) {
+    /// The same for a change of the desired state before. Nothing is kept of what did not change:
+    /// it runs.
+    pub fn follow_change(
+        &mut self,
+        DesiredChange { desired, unchanged, hash }: &DesiredChange,
+        now: u64,
+    ) {
         self.follow_part(desired, unchanged, *hash, now);
     }
 
-    fn follow_part(&mut self, desired: &DesiredTarget, unchanged: &BTreeSet<PipelineName>, hash: Digest, now: u64) {
+    fn follow_part(
+        &mut self,
+        desired: &DesiredTarget,
+        unchanged: &BTreeSet<PipelineName>,
+        hash: Digest,
+        now: u64,
+    ) {
         if desired.state_version < self.following {
             return;
         }
         self.following = desired.state_version;
         self.desired_hash = Some(hash);
         self.assigned_by = desired.assigned_by.clone();
-        let is_gone = |name: &&PipelineName| !desired.deployments.contains_key(*name) && !unchanged.contains(*name);
+        let is_gone = |name: &&PipelineName| {
+            !desired.deployments.contains_key(*name) && !unchanged.contains(*name)
+        };
         let gone: Vec<_> = self.pipelines.keys().filter(is_gone).cloned().collect();
         for name in gone {
             if self.pipelines.get(&name).is_some_and(|pipeline| pipeline.wanted.is_some()) {
@@ -211,13 +247,15 @@ impl SimulatedTarget {
         self.changing.iter().filter_map(|name| self.pipelines[name].due()).min()
     }
 
-    /// The next message to send, if something is to be reported. It is kept until it is acknowledged.
+    /// The next message to send, if something is to be reported. It is kept until it is
+    /// acknowledged.
     pub fn take_message(&mut self) -> Option<Message> {
         if self.outbox.is_empty() {
             return None;
         }
         let names = mem::take(&mut self.outbox);
-        let reports = names.iter().filter_map(|name| self.pipelines.get(name)?.latest.clone()).collect();
+        let reports =
+            names.iter().filter_map(|name| self.pipelines.get(name)?.latest.clone()).collect();
         self.last_sequence += 1;
         let message = Message { sequence: self.last_sequence, reports };
         self.unacknowledged.push_back(message.clone());
@@ -229,7 +267,8 @@ impl SimulatedTarget {
         self.unacknowledged.retain(|message| message.sequence > sequence);
     }
 
-    /// Gateways obey routes that take reports up to `sequence` into account: what drains since then may end.
+    /// Gateways obey routes that take reports up to `sequence` into account: what drains since then
+    /// may end.
     pub fn routed(&mut self, sequence: u64) {
         for name in self.changing.clone() {
             let Some(pipeline) = self.pipelines.get_mut(&name) else { continue };
@@ -246,7 +285,8 @@ impl SimulatedTarget {
 
     fn settled(&mut self, name: &PipelineName) {
         let Some(pipeline) = self.pipelines.get(name) else { return };
-        let before = pipeline.latest.as_ref().map(|report| (report.release.clone(), report.progress));
+        let before =
+            pipeline.latest.as_ref().map(|report| (report.release.clone(), report.progress));
         let progress = pipeline.progress();
         if before != Some((pipeline.wanted.clone(), progress))
             && let Some(release) = pipeline.wanted.clone()
@@ -268,7 +308,8 @@ impl SimulatedTarget {
             (Ok(place), None) => drop(self.changing.remove(place)),
             _ => {}
         }
-        let report = Report { assigned_by: self.assigned_by.get(name).copied(), ..pipeline.report(name) };
+        let report =
+            Report { assigned_by: self.assigned_by.get(name).copied(), ..pipeline.report(name) };
         if pipeline.latest.as_ref() == Some(&report) {
             return;
         }
@@ -288,14 +329,18 @@ impl Pipeline {
         if self.current.as_ref().is_some_and(|current| current.release == release.release) {
             return;
         }
-        if let Some(draining) = self.draining.take_if(|draining| draining.instances.release == release.release) {
+        if let Some(draining) =
+            self.draining.take_if(|draining| draining.instances.release == release.release)
+        {
             let replaced = self.current.replace(draining.instances);
-            self.draining = replaced.map(|instances| Draining { instances, sequence: 0, until: now });
+            self.draining =
+                replaced.map(|instances| Draining { instances, sequence: 0, until: now });
             return;
         }
         let behavior = Behavior::of(release);
         let fails = is_chosen(seed, &release.release, behavior.fail_percent);
-        let stalls = !fails && is_chosen(seed, &release.release, behavior.fail_percent + behavior.stall_percent);
+        let stalls = !fails
+            && is_chosen(seed, &release.release, behavior.fail_percent + behavior.stall_percent);
         let until = (!stalls).then(|| now.saturating_add(behavior.start_ms));
         self.starting = Some(Starting { instances: Running::new(release), until, fails });
     }
@@ -308,14 +353,21 @@ impl Pipeline {
 
     fn advance(&mut self, now: u64, next_sequence: u64) {
         self.draining.take_if(|draining| draining.until <= now);
-        let Some(started) = self.starting.take_if(|starting| starting.until.is_some_and(|until| until <= now)) else { return };
+        let Some(started) =
+            self.starting.take_if(|starting| starting.until.is_some_and(|until| until <= now))
+        else {
+            return;
+        };
         if started.fails {
             self.failed = true;
             return;
         }
         let replaced = self.current.replace(started.instances);
-        self.draining =
-            replaced.map(|instances| Draining { instances, sequence: next_sequence, until: now.saturating_add(DRAIN_MAX_MS) });
+        self.draining = replaced.map(|instances| Draining {
+            instances,
+            sequence: next_sequence,
+            until: now.saturating_add(DRAIN_MAX_MS),
+        });
     }
 
     fn progress(&self) -> Progress {
@@ -360,9 +412,12 @@ impl Pipeline {
 impl Running {
     fn new(release: &DesiredRelease) -> Self {
         // Of a pair the first is as good as the other: nothing listens there.
-        let first = |(port, numbers): (&PortName, &Vec<u16>)| Some((port.clone(), *numbers.first()?));
+        let first =
+            |(port, numbers): (&PortName, &Vec<u16>)| Some((port.clone(), *numbers.first()?));
         let services = release.services.iter();
-        let ports = services.map(|(name, service)| (name.clone(), service.ports.iter().filter_map(first).collect())).collect();
+        let ports = services
+            .map(|(name, service)| (name.clone(), service.ports.iter().filter_map(first).collect()))
+            .collect();
         Self { release: release.release.clone(), environment: release.environment.clone(), ports }
     }
 }
@@ -377,10 +432,17 @@ impl Behavior {
     /// The slowest service's start, and the highest share of failures.
     fn of(release: &DesiredRelease) -> Self {
         let most = |name: &str| {
-            let values = release.services.values().filter_map(|service| service.settings.env.get(name)?.parse::<u64>().ok());
+            let values = release
+                .services
+                .values()
+                .filter_map(|service| service.settings.env.get(name)?.parse::<u64>().ok());
             values.max().unwrap_or_default()
         };
-        Self { start_ms: most(START_MS), fail_percent: most(FAIL_PERCENT), stall_percent: most(STALL_PERCENT) }
+        Self {
+            start_ms: most(START_MS),
+            fail_percent: most(FAIL_PERCENT),
+            stall_percent: most(STALL_PERCENT),
+        }
     }
 }
 
@@ -405,13 +467,15 @@ fn is_chosen(seed: u64, release: &ReleaseId, percent: u64) -> bool {
 fn mix(seed: u64, release: &ReleaseId) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let name = release.pipeline.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, step);
-    let mut mixed = seed.to_le_bytes().into_iter().chain(release.number.to_le_bytes()).fold(name, step);
+    let mut mixed =
+        seed.to_le_bytes().into_iter().chain(release.number.to_le_bytes()).fold(name, step);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
 }
 
-/// The hash of one report. Cached for each pipeline, so that the work of thousands of machines takes no processor time from the server.
+/// The hash of one report. Cached for each pipeline, so that the work of thousands of machines
+/// takes no processor time from the server.
 fn hash_of(report: &Report) -> ReportsHash {
     thread_local! {
         static LAST: RefCell<BTreeMap<PipelineName, (Report, ReportsHash)>> = RefCell::default();

@@ -24,7 +24,8 @@ pub struct Received {
     pub bytes: u64,
 }
 
-/// Watches all events from now on, as the generator's `number`-th connection, until the server ends the stream.
+/// Watches all events from now on, as the generator's `number`-th connection, until the server ends
+/// the stream.
 ///
 /// # Errors
 /// When the stream cannot be opened or breaks.
@@ -49,8 +50,11 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
         let mut body = answer.into_body();
         let mut at_line_start = true;
         loop {
-            let timed_out = |_| Error::TimedOut { doing: format!("hearing from {server}"), limit: SILENCE_MAX };
-            let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(timed_out)? else { return Ok(()) };
+            let timed_out =
+                |_| Error::TimedOut { doing: format!("hearing from {server}"), limit: SILENCE_MAX };
+            let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(timed_out)? else {
+                return Ok(());
+            };
             let Ok(data) = frame.map_err(broken)?.into_data() else { continue };
             let events = count_events(&data, &mut at_line_start);
             received.send_modify(|received| {
@@ -70,7 +74,8 @@ pub async fn run(api: &Api, number: u32, received: &watch::Sender<Received>) -> 
     }
 }
 
-/// Counts the lines that begin with `data:`'s first letter; no other field of an event stream begins with it.
+/// Counts the lines that begin with `data:`'s first letter; no other field of an event stream
+/// begins with it.
 fn count_events(data: &[u8], at_line_start: &mut bool) -> u64 {
     let mut events = 0;
     for byte in data {
@@ -87,8 +92,10 @@ mod tests {
     #[test]
     fn events_are_counted_across_frames() {
         let mut at_line_start = true;
-        let frames = ["id: 1.0\nevent: x\ndata: {\"d\":1}\n\n: ", "quiet\n\nid: 2.0\n", "data: {}\n\n"];
-        let events: u64 = frames.iter().map(|frame| count_events(frame.as_bytes(), &mut at_line_start)).sum();
+        let frames =
+            ["id: 1.0\nevent: x\ndata: {\"d\":1}\n\n: ", "quiet\n\nid: 2.0\n", "data: {}\n\n"];
+        let events: u64 =
+            frames.iter().map(|frame| count_events(frame.as_bytes(), &mut at_line_start)).sum();
         assert_eq!(events, 2);
     }
 }

@@ -66,8 +66,12 @@ impl FakeServer {
         let (break_off, break_off_rx) = watch::channel(0);
         let (hellos_tx, hellos) = mpsc::channel(1000);
         let healthy = Arc::new(AtomicU64::new(0));
-        let conditions =
-            Conditions { release: release_rx, hellos: hellos_tx, break_off: break_off_rx, healthy: Arc::clone(&healthy) };
+        let conditions = Conditions {
+            release: release_rx,
+            hellos: hellos_tx,
+            break_off: break_off_rx,
+            healthy: Arc::clone(&healthy),
+        };
         let mut accepting = JoinSet::new();
         accepting.spawn(async move {
             let mut sessions = JoinSet::new();
@@ -80,7 +84,8 @@ impl FakeServer {
     }
 
     fn assign(&self, index: u64, release: &str, fail_percent: u64) -> ReleaseId {
-        let env = [(START_MS, 20), (FAIL_PERCENT, fail_percent)].map(|(name, value)| (name.to_owned(), value.to_string()));
+        let env = [(START_MS, 20), (FAIL_PERCENT, fail_percent)]
+            .map(|(name, value)| (name.to_owned(), value.to_string()));
         let settings = Service { env: env.into(), ..Service::default() };
         let desired = DesiredRelease {
             release: release.parse().unwrap(),
@@ -89,7 +94,11 @@ impl FakeServer {
             artifact_size: ByteSize(1),
             unpacked_size: ByteSize(1),
             manifest: Digest::of(b"m"),
-            services: [("web".parse().unwrap(), DesiredService { settings, ports: Default::default() })].into(),
+            services: [(
+                "web".parse().unwrap(),
+                DesiredService { settings, ports: Default::default() },
+            )]
+            .into(),
             beside: None,
             chosen: Vec::new(),
             is_healing: false,
@@ -111,7 +120,8 @@ async fn session(mut socket: WebSocketStream<TcpStream>, mut conditions: Conditi
     send(&mut socket, &ServerToAgent::Welcome { reports_known: knows }).await;
     conditions.break_off.mark_unchanged();
     loop {
-        let wanted = conditions.release.borrow_and_update().clone().map(|release| desired(&target, release));
+        let wanted =
+            conditions.release.borrow_and_update().clone().map(|release| desired(&target, release));
         if let Some(wanted) = wanted
             && followed != Some(wanted.hash())
         {
@@ -124,7 +134,8 @@ async fn session(mut socket: WebSocketStream<TcpStream>, mut conditions: Conditi
             message = receive(&mut socket) => match message {
                 Some(AgentToServer::Report { sequence, reports }) => {
                     assert!(reports.iter().all(|report| report.progress != Progress::Stopped));
-                    // An agent that is slow to say that it starts says so together with that it is healthy.
+                    // An agent that is slow to say that it starts says so together with that it is
+                    // healthy.
                     let healthy = reports.iter().filter(|report| report.progress == Progress::Healthy).count();
                     conditions.healthy.fetch_add(healthy as u64, Ordering::Relaxed);
                     send(&mut socket, &ServerToAgent::Acknowledged { sequence }).await;
@@ -140,7 +151,12 @@ async fn session(mut socket: WebSocketStream<TcpStream>, mut conditions: Conditi
 fn desired(target: &TargetName, (index, release): (u64, DesiredRelease)) -> DesiredTarget {
     let state_version = StateVersion { cluster: 1, index };
     let deployments = [(release.release.pipeline.clone(), release)].into();
-    DesiredTarget { state_version, target: target.clone(), deployments, assigned_by: Default::default() }
+    DesiredTarget {
+        state_version,
+        target: target.clone(),
+        deployments,
+        assigned_by: Default::default(),
+    }
 }
 
 async fn receive(socket: &mut WebSocketStream<TcpStream>) -> Option<AgentToServer> {
@@ -161,8 +177,13 @@ fn options(server: SocketAddr) -> FleetOptions {
 
 async fn settled(counters: &Counters, release: &ReleaseId) {
     let all = u64::from(AGENTS);
-    let is_settled = |spans: swell_loadgen::counters::ReleaseSpans| spans.healthy.count + spans.failed.count == all;
-    counters.wait("settling", WAIT_MAX, |_, timeline| is_settled(timeline.release(release))).await.unwrap();
+    let is_settled = |spans: swell_loadgen::counters::ReleaseSpans| {
+        spans.healthy.count + spans.failed.count == all
+    };
+    counters
+        .wait("settling", WAIT_MAX, |_, timeline| is_settled(timeline.release(release)))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -174,7 +195,8 @@ async fn fleet_follows_releases_and_counts_who_failed() {
     settled(fleet.counters(), &good).await;
     let bad = server.assign(2, "shop@2", 30);
     settled(fleet.counters(), &bad).await;
-    let (good, bad) = (fleet.counters().timeline().release(&good), fleet.counters().timeline().release(&bad));
+    let (good, bad) =
+        (fleet.counters().timeline().release(&good), fleet.counters().timeline().release(&bad));
     assert_eq!((good.assigned.count, good.healthy.count, good.failed.count), (40, 40, 0));
     assert_eq!(bad.assigned.count, 40);
     assert!((4..=20).contains(&bad.failed.count), "about 30 %: {bad:?}");
@@ -205,7 +227,11 @@ async fn agents_that_lose_the_server_come_back_with_what_they_knew() {
     }
     fleet.connected(WAIT_MAX).await.unwrap();
     let totals = fleet.counters().totals();
-    assert_eq!((totals.desired_frames, totals.failures), (u64::from(AGENTS), u64::from(AGENTS)), "{totals:?}");
+    assert_eq!(
+        (totals.desired_frames, totals.failures),
+        (u64::from(AGENTS), u64::from(AGENTS)),
+        "{totals:?}"
+    );
     let stopped = fleet.stop().await;
     let fleet = stopped.start().unwrap();
     assert!(server.hello().await.desired_hash.is_some(), "a stopped agent remembers what it runs");
@@ -217,14 +243,21 @@ async fn refused_agents_stay_away_and_busy_servers_are_tried_again() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let fleet = Fleet::start(FleetOptions { agents: 1, ..options(address) }).unwrap();
-    let answers = [ServerToAgent::Busy { retry_after: Millis(1) }, ServerToAgent::Refused(Refusal::Version { server: 3 })];
+    let answers = [
+        ServerToAgent::Busy { retry_after: Millis(1) },
+        ServerToAgent::Refused(Refusal::Version { server: 3 }),
+    ];
     for answer in answers {
         let (stream, _) = tokio::time::timeout(WAIT_MAX, listener.accept()).await.unwrap().unwrap();
         let mut socket = accept_async(stream).await.unwrap();
         assert!(matches!(receive(&mut socket).await, Some(AgentToServer::Hello(_))));
         send(&mut socket, &answer).await;
     }
-    fleet.counters().wait("being refused", WAIT_MAX, |totals, _| totals.refused == 1).await.unwrap();
+    fleet
+        .counters()
+        .wait("being refused", WAIT_MAX, |totals, _| totals.refused == 1)
+        .await
+        .unwrap();
     assert_eq!(fleet.counters().totals().busy, 1);
     fleet.stop().await;
 }

@@ -1,4 +1,5 @@
-//! Builds `ui/` with npm and writes the table of its files. Works on a copy below `OUT_DIR`, so the checkout stays as it is.
+//! Builds `ui/` with npm and writes the table of its files. Works on a copy below `OUT_DIR`, so the
+//! checkout stays as it is.
 
 use std::{
     env, fs, io,
@@ -10,8 +11,15 @@ use std::{
 const ROOT: &str = "../..";
 
 /// Everything that the bundle is made from, relative to [`ROOT`].
-const INPUTS: [&str; 7] =
-    ["ui/src", "ui/scripts", "ui/package.json", LOCK_FILE, "ui/.npmrc", "ui/tsconfig.json", "src/http/src/openapi.json"];
+const INPUTS: [&str; 7] = [
+    "ui/src",
+    "ui/scripts",
+    "ui/package.json",
+    LOCK_FILE,
+    "ui/.npmrc",
+    "ui/tsconfig.json",
+    "src/http/src/openapi.json",
+];
 
 const LOCK_FILE: &str = "ui/package-lock.json";
 
@@ -27,9 +35,13 @@ fn main() -> ExitCode {
 }
 
 fn build() -> io::Result<()> {
-    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("OUT_DIR is not set"))?);
+    let out = PathBuf::from(
+        env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("OUT_DIR is not set"))?,
+    );
     let (ui, site) = (out.join("ui"), out.join("site"));
-    for stale in [ui.join("src"), ui.join("scripts"), site.clone()].iter().filter(|folder| folder.exists()) {
+    for stale in
+        [ui.join("src"), ui.join("scripts"), site.clone()].iter().filter(|folder| folder.exists())
+    {
         fs::remove_dir_all(stale)?;
     }
     let mut copied = Vec::new();
@@ -37,30 +49,39 @@ fn build() -> io::Result<()> {
         copy(Path::new(input), &out, &mut copied)?;
     }
 
-    let (lock, installed) = (fs::read(out.join(LOCK_FILE))?, ui.join("node_modules/.installed-lock.json"));
+    let (lock, installed) =
+        (fs::read(out.join(LOCK_FILE))?, ui.join("node_modules/.installed-lock.json"));
     if fs::read(&installed).ok().as_ref() != Some(&lock) {
-        run(Command::new("npm").args(["ci", "--ignore-scripts", "--omit=dev", "--prefer-offline"]).current_dir(&ui))?;
+        run(Command::new("npm")
+            .args(["ci", "--ignore-scripts", "--omit=dev", "--prefer-offline"])
+            .current_dir(&ui))?;
         fs::write(installed, lock)?;
     }
     run(Command::new("node").arg("scripts/build.mjs").arg(&site).current_dir(&ui))?;
     // Folders need no watching: a new file is bundled only once a changed file imports it.
     copied.iter().for_each(|file| println!("cargo::rerun-if-changed={}", file.display()));
 
-    let mut names = fs::read_dir(&site)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    let mut names =
+        fs::read_dir(&site)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
     names.sort();
-    let row = |name| format!("({name:?}, include_bytes!(concat!(env!(\"OUT_DIR\"), \"/site/\", {name:?}))),\n");
+    let row = |name| {
+        format!("({name:?}, include_bytes!(concat!(env!(\"OUT_DIR\"), \"/site/\", {name:?}))),\n")
+    };
     fs::write(out.join("files.rs"), format!("&[\n{}]\n", names.iter().map(row).collect::<String>()))
 }
 
-/// Copies a file or folder of the repository to the same place below `out`, and adds the files to `copied`.
+/// Copies a file or folder of the repository to the same place below `out`, and adds the files to
+/// `copied`.
 fn copy(input: &Path, out: &Path, copied: &mut Vec<PathBuf>) -> io::Result<()> {
     let (from, to) = (Path::new(ROOT).join(input), out.join(input));
     if from.is_dir() {
-        return fs::read_dir(from)?.try_for_each(|entry| copy(&input.join(entry?.file_name()), out, copied));
+        return fs::read_dir(from)?
+            .try_for_each(|entry| copy(&input.join(entry?.file_name()), out, copied));
     }
     if input != Path::new(GENERATED_TYPES) {
         fs::create_dir_all(to.parent().unwrap_or(out))?;
-        fs::copy(&from, to).map_err(|error| io::Error::other(format!("{}: {error}", input.display())))?;
+        fs::copy(&from, to)
+            .map_err(|error| io::Error::other(format!("{}: {error}", input.display())))?;
         copied.push(from);
     }
     Ok(())
@@ -75,5 +96,9 @@ fn run(command: &mut Command) -> io::Result<()> {
         )),
         _ => error,
     })?;
-    if status.success() { Ok(()) } else { Err(io::Error::other(format!("`{program}` failed ({status})"))) }
+    if status.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("`{program}` failed ({status})")))
+    }
 }

@@ -6,13 +6,23 @@ use tokio_util::sync::CancellationToken;
 
 use super::{machine::Machine, misconfigured};
 
-/// Runs an agent until `stop`. Instances that it started keep running, unless it `drains` its target.
-pub async fn run(options: AgentOptions, machine: Machine, drains: bool, stop: CancellationToken) -> Result<()> {
-    let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else { return Ok(()) };
-    let agent = tokio::task::spawn_blocking(move || Agent::open(options, servers)).await?.map_err(|error| match error {
-        AgentError::Policy(_) => misconfigured(error.into()),
-        error => anyhow::Error::from(error),
-    })?;
+/// Runs an agent until `stop`. Instances that it started keep running, unless it `drains` its
+/// target.
+pub async fn run(
+    options: AgentOptions,
+    machine: Machine,
+    drains: bool,
+    stop: CancellationToken,
+) -> Result<()> {
+    let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else {
+        return Ok(());
+    };
+    let agent = tokio::task::spawn_blocking(move || Agent::open(options, servers)).await?.map_err(
+        |error| match error {
+            AgentError::Policy(_) => misconfigured(error.into()),
+            error => anyhow::Error::from(error),
+        },
+    )?;
     if drains {
         agent.drain(stop).await?
     } else {

@@ -1,4 +1,5 @@
-//! A role as a child process that is started again when it ends, and ends with its parent. Knows nothing of single roles.
+//! A role as a child process that is started again when it ends, and ends with its parent. Knows
+//! nothing of single roles.
 
 use std::{path::PathBuf, process::Stdio, time::Duration};
 
@@ -42,11 +43,13 @@ impl ChildProcess {
         // Ctrl-C reaches a terminal's whole process group; children are stopped in order instead.
         command.process_group(0);
         let niceness = self.niceness;
-        // SAFETY: both are plain system calls on numbers. The second sets the signal that the kernel sends when the parent ends.
+        // SAFETY: both are plain system calls on numbers. The second sets the signal that the
+        // kernel sends when the parent ends.
         unsafe {
             command.pre_exec(move || {
                 nix::libc::nice(niceness);
-                nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGTERM).map_err(std::io::Error::from)
+                nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGTERM)
+                    .map_err(std::io::Error::from)
             });
         }
         command.spawn().with_context(|| format!("failed to start {}", self.name))

@@ -3,7 +3,10 @@
 use std::{io::ErrorKind, path::Path, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow};
-use swell_artifacts::store::{ContentSettings, ContentStore, Embedded, EmbeddedOptions, Replicated, S3Settings, S3Store, Voters};
+use swell_artifacts::store::{
+    ContentSettings, ContentStore, Embedded, EmbeddedOptions, Replicated, S3Settings, S3Store,
+    Voters,
+};
 use swell_model::digest::Digest;
 use swell_raft::Node;
 use swell_security::ServerIdentity;
@@ -28,12 +31,22 @@ pub async fn open(
     identity: &ServerIdentity,
     stop: CancellationToken,
 ) -> Result<Arc<dyn ContentStore>> {
-    let options =
-        EmbeddedOptions { low_water: settings.low_water, high_water: settings.high_water, ..EmbeddedOptions::default() };
+    let options = EmbeddedOptions {
+        low_water: settings.low_water,
+        high_water: settings.high_water,
+        ..EmbeddedOptions::default()
+    };
     let disk = Embedded::open(folder, options).await?;
-    let (peers, node) = (node.peers().context("this server has no peer port")?.clone(), node.clone());
-    let voters: Voters =
-        Box::new(move || node.local_members().servers.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect());
+    let (peers, node) =
+        (node.peers().context("this server has no peer port")?.clone(), node.clone());
+    let voters: Voters = Box::new(move || {
+        node.local_members()
+            .servers
+            .iter()
+            .filter(|(_, member)| member.is_voter)
+            .map(|(id, _)| *id)
+            .collect()
+    });
     let noted = folder.join(BUCKET_FILE);
     check_same_bucket(&noted, settings.s3.as_ref().map(S3Settings::location))?;
     let Some(s3) = &settings.s3 else {
@@ -42,9 +55,13 @@ pub async fn open(
         return Ok(Arc::new(store));
     };
     // A restored cluster has the seal key of the original, and another generation.
-    let cluster = identity.seal_key.blind(Digest::of(format!("bucket of generation {}", identity.generation).as_bytes()));
-    let store = S3Store::new(s3, cluster, disk, peers, voters).map_err(|error| misconfigured(error.into()))?;
-    files::replace(&noted, s3.location().as_bytes(), Survives::PowerCuts).map_err(files::failed("write", &noted))?;
+    let cluster = identity
+        .seal_key
+        .blind(Digest::of(format!("bucket of generation {}", identity.generation).as_bytes()));
+    let store = S3Store::new(s3, cluster, disk, peers, voters)
+        .map_err(|error| misconfigured(error.into()))?;
+    files::replace(&noted, s3.location().as_bytes(), Survives::PowerCuts)
+        .map_err(files::failed("write", &noted))?;
     tokio::spawn(stop.run_until_cancelled_owned(store.clone().maintain()));
     Ok(Arc::new(store))
 }
@@ -57,7 +74,9 @@ fn check_same_bucket(noted: &Path, wanted: Option<String>) -> Result<()> {
             wanted.as_deref().unwrap_or("the servers' disks"),
             noted.display()
         ))),
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(files::failed("read", noted)(error).into()),
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(files::failed("read", noted)(error).into())
+        }
         _ => Ok(()),
     }
 }
@@ -71,7 +90,8 @@ mod tests {
     fn server_does_not_leave_its_bucket_unnoticed() {
         let folder = tempfile::tempdir().unwrap();
         let noted = folder.path().join("bucket");
-        let starts = |wanted: Option<&str>| check_same_bucket(&noted, wanted.map(str::to_owned)).is_ok();
+        let starts =
+            |wanted: Option<&str>| check_same_bucket(&noted, wanted.map(str::to_owned)).is_ok();
         assert!(starts(None) && starts(Some("s3://a/")));
         std::fs::write(&noted, "s3://a/").unwrap();
         assert_eq!([Some("s3://a/"), Some("s3://b/"), None].map(starts), [true, false, false]);

@@ -1,5 +1,5 @@
-//! `swell dev`: everything on one machine, for trying it out. Servers with their runners, a gateway and a few agents, each a process of its
-//! own, so that one can be killed and is seen to recover.
+//! `swell dev`: everything on one machine, for trying it out. Servers with their runners, a gateway
+//! and a few agents, each a process of its own, so that one can be killed and is seen to recover.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -59,21 +59,23 @@ pub struct Options {
 /// Runs everything until `stop`, then stops it and what it started.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     if !options.listen.ip().is_loopback() || !options.gateway.ip().is_loopback() {
-        let message =
-            "`swell dev` listens on loopback addresses only; use `swell server`, `swell gateway` and `swell agent` for others";
+        let message = "`swell dev` listens on loopback addresses only; use `swell server`, `swell gateway` and `swell agent` for others";
         return Err(misconfigured(anyhow!(message)));
     }
     private_folder(&options.data)?;
     // A second `swell dev` would stop the services of the first one.
     let _lock = lock_folder(&options.data, "dev")?;
     // Checked before anything is started, so that the error names the flag.
-    for (file, flag) in [(&options.agent_config, "--agent-config"), (&options.runner_config, "--runner-config")] {
+    for (file, flag) in
+        [(&options.agent_config, "--agent-config"), (&options.runner_config, "--runner-config")]
+    {
         if let Some(file) = file.as_ref().filter(|file| !file.is_file()) {
             return Err(misconfigured(anyhow!("{} is not a file; correct {flag}", file.display())));
         }
     }
     Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?;
-    let servers = dev_servers::members(&options.data, options.listen, options.servers).map_err(misconfigured)?;
+    let servers = dev_servers::members(&options.data, options.listen, options.servers)
+        .map_err(misconfigured)?;
     for address in servers.iter().flat_map(|server| [server.listen, server.peer_listen]) {
         drop(bind(address, "--listen")?);
     }
@@ -82,7 +84,8 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
 
     let program = std::env::current_exe().context("failed to find the path of this program")?;
     let tokens = options.data.join("server/tokens");
-    let addresses = servers.iter().map(|server| server.listen.to_string()).collect::<Vec<_>>().join(",");
+    let addresses =
+        servers.iter().map(|server| server.listen.to_string()).collect::<Vec<_>>().join(",");
     let runner_config = options.runner_config.as_deref().unwrap_or(Path::new("/dev/null"));
     let mut children = Vec::new();
     let start = async {
@@ -91,12 +94,16 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
             dev_servers::found(&program, first).await?;
         }
         for server in &servers {
-            let mut environment = options.prometheus.as_ref().map(prometheus_variables).unwrap_or_default();
+            let mut environment =
+                options.prometheus.as_ref().map(prometheus_variables).unwrap_or_default();
             if !dev_servers::is_member(server)? {
                 ready(first).await?;
                 environment.push(("SWELL_JOIN", dev_servers::join_token(&program, first).await?));
             }
-            children.push(tokio::spawn(keep(ChildProcess::server(&program, server, runner_config, environment), stop.clone())));
+            children.push(tokio::spawn(keep(
+                ChildProcess::server(&program, server, runner_config, environment),
+                stop.clone(),
+            )));
         }
         for server in &servers {
             ready(server).await?;
@@ -107,13 +114,20 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         children.push(tokio::spawn(keep(gateway, stop.clone())));
         for number in 1..=options.agents {
             let (name, zone) = name_and_zone(number);
-            let request = json!({ "name": name, "role": Role::Agent, "region": REGION, "zone": zone });
-            let agent = ChildProcess::agent(&program, &options, &addresses, number, &token(request).await?);
+            let request =
+                json!({ "name": name, "role": Role::Agent, "region": REGION, "zone": zone });
+            let agent =
+                ChildProcess::agent(&program, &options, &addresses, number, &token(request).await?);
             children.push(tokio::spawn(keep(agent, stop.clone())));
         }
         // Without a link the page asks for a token.
         let link = dev_tokens::sign_in_link(&options.data, options.listen).await;
-        welcome(&options, servers.len(), &tokens, &link.unwrap_or_else(|_| format!("http://{}/", options.listen)));
+        welcome(
+            &options,
+            servers.len(),
+            &tokens,
+            &link.unwrap_or_else(|_| format!("http://{}/", options.listen)),
+        );
         anyhow::Ok(())
     };
     stop.run_until_cancelled(start).await.transpose()?;
@@ -127,14 +141,23 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     Ok(())
 }
 
-/// The settings for a server, as variables: every user of this machine could read a password in its arguments.
+/// The settings for a server, as variables: every user of this machine could read a password in its
+/// arguments.
 fn prometheus_variables(settings: &PrometheusSettings) -> Vec<(&'static str, String)> {
-    let token_file = settings.token_file.iter().map(|file| ("SWELL_PROMETHEUS_TOKEN_FILE", file.display().to_string()));
+    let token_file = settings
+        .token_file
+        .iter()
+        .map(|file| ("SWELL_PROMETHEUS_TOKEN_FILE", file.display().to_string()));
     token_file.chain([("SWELL_PROMETHEUS", settings.url.clone())]).collect()
 }
 
 impl ChildProcess {
-    fn server(program: &Path, options: &MemberOptions, runner_config: &Path, environment: Vec<(&'static str, String)>) -> Self {
+    fn server(
+        program: &Path,
+        options: &MemberOptions,
+        runner_config: &Path,
+        environment: Vec<(&'static str, String)>,
+    ) -> Self {
         let arguments = [
             "server",
             "--runner",
@@ -175,7 +198,8 @@ impl ChildProcess {
     fn agent(program: &Path, options: &Options, servers: &str, number: u16, token: &str) -> Self {
         let (name, zone) = name_and_zone(number);
         let data = options.data.join("agents").join(&name);
-        let (service_data, id_claims) = (options.data.join("services").join(&name), options.data.join("ids"));
+        let (service_data, id_claims) =
+            (options.data.join("services").join(&name), options.data.join("ids"));
         let first = options.first_port + (number - 1) * PORTS_EACH;
         let peer_port = first + PORTS_EACH - 1;
         let arguments = [
@@ -202,7 +226,13 @@ impl ChildProcess {
             "--data",
             &data.to_string_lossy(),
         ];
-        Self::new(&name, program, &arguments, options.agent_config.as_deref(), vec![("SWELL_TOKEN", token.to_owned())])
+        Self::new(
+            &name,
+            program,
+            &arguments,
+            options.agent_config.as_deref(),
+            vec![("SWELL_TOKEN", token.to_owned())],
+        )
     }
 
     fn new(
@@ -214,8 +244,18 @@ impl ChildProcess {
     ) -> Self {
         // The files in /etc/swell are for installed roles.
         let config = config.unwrap_or(Path::new("/dev/null")).to_string_lossy();
-        let arguments = arguments.iter().chain(&["--config", &*config]).map(|argument| (*argument).to_owned()).collect();
-        Self { name: name.to_owned(), program: program.to_owned(), arguments, environment, niceness: 0 }
+        let arguments = arguments
+            .iter()
+            .chain(&["--config", &*config])
+            .map(|argument| (*argument).to_owned())
+            .collect();
+        Self {
+            name: name.to_owned(),
+            program: program.to_owned(),
+            arguments,
+            environment,
+            niceness: 0,
+        }
     }
 }
 
@@ -223,7 +263,8 @@ impl ChildProcess {
 async fn ready(options: &MemberOptions) -> Result<()> {
     let deadline = tokio::time::Instant::now() + READY_WITHIN;
     let url = format!("http://{}/readyz", options.listen);
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(READY_WITHIN).build()?;
+    let client =
+        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(READY_WITHIN).build()?;
     loop {
         if let Ok(answer) = client.get(&url).send().await
             && answer.status().is_success()
@@ -242,10 +283,16 @@ fn name_and_zone(agent: u16) -> (String, &'static str) {
 }
 
 fn welcome(options: &Options, servers: usize, tokens: &Path, dashboard: &str) {
-    let servers =
-        if servers == 1 { "a server with a runner".to_owned() } else { format!("{servers} servers with a runner each") };
+    let servers = if servers == 1 {
+        "a server with a runner".to_owned()
+    } else {
+        format!("{servers} servers with a runner each")
+    };
     let token = tokens.join(Role::Admin.name());
-    println!("Groundswell is running: {servers}, a gateway, and {} targets in two zones.", options.agents);
+    println!(
+        "Groundswell is running: {servers}, a gateway, and {} targets in two zones.",
+        options.agents
+    );
     println!();
     println!("  export SWELL_ADDR=http://{}", options.listen);
     println!("  export SWELL_TOKEN=$(cat {})", token.display());
@@ -254,7 +301,9 @@ fn welcome(options: &Options, servers: usize, tokens: &Path, dashboard: &str) {
     println!("  gateway    http://{}", options.gateway);
     println!("  data       {}", options.data.display());
     println!();
-    println!("The dashboard's link signs you in once, within ten minutes. `swell ui` prints another.");
+    println!(
+        "The dashboard's link signs you in once, within ten minutes. `swell ui` prints another."
+    );
     println!("Ctrl-C stops everything, including deployed services.");
 }
 
@@ -279,10 +328,20 @@ async fn stop_instances(options: &Options) {
 fn shim_folders(data: &Path) -> Vec<PathBuf> {
     // Data and releases of services may hold files of any name.
     let is_ours = |entry: &walkdir::DirEntry| {
-        !matches!((entry.depth(), entry.file_name().to_str()), (1, Some("services")) | (5, Some("releases")))
+        !matches!(
+            (entry.depth(), entry.file_name().to_str()),
+            (1, Some("services")) | (5, Some("releases"))
+        )
     };
-    let specs = walkdir::WalkDir::new(data).max_depth(8).into_iter().filter_entry(is_ours).filter_map(Result::ok);
-    specs.filter(|entry| entry.file_name() == "spec.json").filter_map(|entry| entry.path().parent().map(Path::to_owned)).collect()
+    let specs = walkdir::WalkDir::new(data)
+        .max_depth(8)
+        .into_iter()
+        .filter_entry(is_ours)
+        .filter_map(Result::ok);
+    specs
+        .filter(|entry| entry.file_name() == "spec.json")
+        .filter_map(|entry| entry.path().parent().map(Path::to_owned))
+        .collect()
 }
 
 #[cfg(test)]

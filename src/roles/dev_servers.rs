@@ -8,13 +8,18 @@ use tokio::process::Command;
 
 use super::member::MemberOptions;
 
-/// The `wanted` servers below `data`, and all that an earlier run had: the others may need their votes. Each takes two ports from `listen`
-/// on, but one alone takes any peer port.
+/// The `wanted` servers below `data`, and all that an earlier run had: the others may need their
+/// votes. Each takes two ports from `listen` on, but one alone takes any peer port.
 pub fn members(data: &Path, listen: SocketAddr, wanted: u16) -> Result<Vec<MemberOptions>> {
-    let name = |place: u16| if place == 0 { "server".to_owned() } else { format!("server-{}", place + 1) };
-    let count = (wanted..u16::MAX).find(|place| !data.join(name(*place)).exists()).unwrap_or(wanted);
+    let name =
+        |place: u16| if place == 0 { "server".to_owned() } else { format!("server-{}", place + 1) };
+    let count =
+        (wanted..u16::MAX).find(|place| !data.join(name(*place)).exists()).unwrap_or(wanted);
     let at = |offset: u16| {
-        let port = listen.port().checked_add(offset).context("the port of --listen is too high for so many servers")?;
+        let port = listen
+            .port()
+            .checked_add(offset)
+            .context("the port of --listen is too high for so many servers")?;
         anyhow::Ok(SocketAddr::new(listen.ip(), port))
     };
     let member = |place: u16| {
@@ -24,7 +29,11 @@ pub fn members(data: &Path, listen: SocketAddr, wanted: u16) -> Result<Vec<Membe
             host: "localhost".to_owned(),
             listen: at(2 * place)?,
             advertise: None,
-            peer_listen: if count == 1 { SocketAddr::new(listen.ip(), 0) } else { at(2 * place + 1)? },
+            peer_listen: if count == 1 {
+                SocketAddr::new(listen.ip(), 0)
+            } else {
+                at(2 * place + 1)?
+            },
             peer_advertise: None,
         })
     };
@@ -38,14 +47,17 @@ pub fn is_member(server: &MemberOptions) -> Result<bool> {
 
 /// Founds the cluster with its `first` server.
 pub async fn found(program: &Path, first: &MemberOptions) -> Result<()> {
-    let (data, listen) = (format!("--data={}", first.data.display()), format!("--listen={}", first.listen));
+    let (data, listen) =
+        (format!("--data={}", first.data.display()), format!("--listen={}", first.listen));
     cluster(program, &["init", "--name", first.name.as_str(), &data, &listen]).await.map(drop)
 }
 
 /// Asks the running server `first` for a token with which another joins.
 pub async fn join_token(program: &Path, first: &MemberOptions) -> Result<String> {
-    let (address, file) =
-        (format!("--addr=http://{}", first.listen), format!("--token-file={}/tokens/admin", first.data.display()));
+    let (address, file) = (
+        format!("--addr=http://{}", first.listen),
+        format!("--token-file={}/tokens/admin", first.data.display()),
+    );
     cluster(program, &["token", "--role=server", &address, &file]).await
 }
 
@@ -54,6 +66,10 @@ async fn cluster(program: &Path, arguments: &[&str]) -> Result<String> {
     let mut command = Command::new(program);
     command.arg("cluster").args(arguments).arg("--config=/dev/null").env_clear().kill_on_drop(true);
     let output = command.output().await.context("failed to start this program again")?;
-    ensure!(output.status.success(), "failed to set up the servers: {}", String::from_utf8_lossy(&output.stderr).trim());
+    ensure!(
+        output.status.success(),
+        "failed to set up the servers: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

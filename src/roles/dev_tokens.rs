@@ -1,4 +1,5 @@
-//! The tokens of the gateway and the agents of `swell dev`: created through the API as an administrator would, and kept for the next start.
+//! The tokens of the gateway and the agents of `swell dev`: created through the API as an
+//! administrator would, and kept for the next start.
 
 use std::{net::SocketAddr, path::Path, time::Duration};
 
@@ -14,7 +15,8 @@ use super::private_folder;
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// The secret of a valid token that `request`, a body of `POST /v1/tokens`, describes. `data` is the folder of `swell dev`.
+/// The secret of a valid token that `request`, a body of `POST /v1/tokens`, describes. `data` is
+/// the folder of `swell dev`.
 pub async fn obtain(data: &Path, server: SocketAddr, request: Value) -> Result<String> {
     let (folder, name) = (data.join("tokens"), request["name"].as_str().unwrap_or_default());
     private_folder(&folder)?;
@@ -22,21 +24,36 @@ pub async fn obtain(data: &Path, server: SocketAddr, request: Value) -> Result<S
     let deadline = Instant::now() + ANSWER_WITHIN;
     loop {
         match kept_or_created(&file, data, server, &request).await {
-            Err(error) if error.is::<reqwest::Error>() && Instant::now() < deadline => sleep(RETRY_AFTER).await,
-            obtained => return obtained.with_context(|| format!("failed to create a token for {name}")),
+            Err(error) if error.is::<reqwest::Error>() && Instant::now() < deadline => {
+                sleep(RETRY_AFTER).await
+            }
+            obtained => {
+                return obtained.with_context(|| format!("failed to create a token for {name}"));
+            }
         }
     }
 }
 
-async fn kept_or_created(file: &Path, data: &Path, server: SocketAddr, request: &Value) -> Result<String> {
+async fn kept_or_created(
+    file: &Path,
+    data: &Path,
+    server: SocketAddr,
+    request: &Value,
+) -> Result<String> {
     let client = client()?;
     if let Some(kept) = tokens::read(file)? {
-        let answer = client.get(format!("http://{server}/v1/whoami")).bearer_auth(&kept).send().await?;
+        let answer =
+            client.get(format!("http://{server}/v1/whoami")).bearer_auth(&kept).send().await?;
         if answer.status() != StatusCode::UNAUTHORIZED {
             return Ok(kept);
         }
     }
-    let answer = client.post(format!("http://{server}/v1/tokens")).bearer_auth(admin_token(data)?).json(request).send().await?;
+    let answer = client
+        .post(format!("http://{server}/v1/tokens"))
+        .bearer_auth(admin_token(data)?)
+        .json(request)
+        .send()
+        .await?;
     let created: Value = answer.error_for_status()?.json().await?;
     let secret = created["token"].as_str().context("the server's answer has no token")?;
     tokens::write(file, secret)?;
@@ -45,9 +62,16 @@ async fn kept_or_created(file: &Path, data: &Path, server: SocketAddr, request: 
 
 /// A link with which one browser signs in to the dashboard as the administrator.
 pub async fn sign_in_link(data: &Path, server: SocketAddr) -> Result<String> {
-    let answer = client()?.post(format!("http://{server}/v1/sign-in-links")).bearer_auth(admin_token(data)?).send().await?;
+    let answer = client()?
+        .post(format!("http://{server}/v1/sign-in-links"))
+        .bearer_auth(admin_token(data)?)
+        .send()
+        .await?;
     let link: Value = answer.error_for_status()?.json().await?;
-    Ok(format!("http://{server}/#sign-in={}", link["code"].as_str().context("the server's answer has no code")?))
+    Ok(format!(
+        "http://{server}/#sign-in={}",
+        link["code"].as_str().context("the server's answer has no code")?
+    ))
 }
 
 fn client() -> Result<reqwest::Client> {

@@ -1,4 +1,5 @@
-//! `swell cluster init`: founds a cluster in a data folder. The identity is written last, so a founding that was interrupted is repeated.
+//! `swell cluster init`: founds a cluster in a data folder. The identity is written last, so a
+//! founding that was interrupted is repeated.
 
 use anyhow::{Result, anyhow};
 use serde_json::json;
@@ -24,10 +25,15 @@ pub async fn run(options: MemberOptions, as_json: bool) -> Result<()> {
     found(&options).await?;
     let (name, data) = (&options.name, options.data.display());
     if as_json {
-        println!("{}", json!({ "server": Servers::FOUNDER, "name": name, "data": data.to_string() }));
+        println!(
+            "{}",
+            json!({ "server": Servers::FOUNDER, "name": name, "data": data.to_string() })
+        );
     } else {
         println!("Founded a cluster in {data}, with {name} as its first server.");
-        println!("Start it with `swell server`. Others join with a token of `swell cluster token --role server`.");
+        println!(
+            "Start it with `swell server`. Others join with a token of `swell cluster token --role server`."
+        );
     }
     Ok(())
 }

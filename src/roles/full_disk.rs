@@ -1,5 +1,6 @@
-//! A server whose disk is nearly full steps aside, if the others can do without it, and returns when there is space. It waits as a new
-//! program in the same process: that ends every session and closes every database, also one that a failed write has stopped.
+//! A server whose disk is nearly full steps aside, if the others can do without it, and returns
+//! when there is space. It waits as a new program in the same process: that ends every session and
+//! closes every database, also one that a failed write has stopped.
 
 use std::{
     env,
@@ -24,7 +25,8 @@ use super::member::Member;
 const WAITING_VARIABLE: &str = "SWELL_WAITS_FOR_SPACE";
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// Asks for leave, saying whether consensus has stopped already. Another server proposes it, since this one may no longer be able to.
+/// Asks for leave, saying whether consensus has stopped already. Another server proposes it, since
+/// this one may no longer be able to.
 const STEP_ASIDE: Method<bool, bool> = Method::new("servers/step-aside", Channel::Calls);
 
 /// The end of a server that is to [`restart`].
@@ -32,7 +34,8 @@ const STEP_ASIDE: Method<bool, bool> = Method::new("servers/step-aside", Channel
 #[error("this server has stopped: its disk is full")]
 pub struct DiskFull;
 
-/// Whether half of the reserve is used up. Content stops at the reserve, so only databases and other programs get here.
+/// Whether half of the reserve is used up. Content stops at the reserve, so only databases and
+/// other programs get here.
 pub fn is_nearly_full(data: &Path) -> bool {
     disk_space::of(data).is_ok_and(|space| space.free < disk_space::reserve(space.capacity) / 2)
 }
@@ -70,7 +73,9 @@ pub fn restart() -> anyhow::Error {
         let program = if program.exists() { program } else { "/proc/self/exe".into() };
         Command::new(program).args(env::args_os().skip(1)).env(WAITING_VARIABLE, "1").exec()
     };
-    anyhow::Error::new(env::current_exe().map_or_else(|error| error, exec)).context("failed to restart").context(DiskFull)
+    anyhow::Error::new(env::current_exe().map_or_else(|error| error, exec))
+        .context("failed to restart")
+        .context(DiskFull)
 }
 
 /// After a [`restart`], waits until the whole reserve is free.

@@ -12,9 +12,15 @@ pub async fn run(config: GatewayConfig, machine: Machine, stop: CancellationToke
     open_files_max();
     // Before a use of the join token is spent.
     config.check().map_err(GatewayError::Configured)?;
-    let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else { return Ok(()) };
-    let gateway =
-        Gateway::bind(GatewayConfig { servers: Some(servers), inherited: inherited_sockets()?.into(), ..config }).await?;
+    let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else {
+        return Ok(());
+    };
+    let gateway = Gateway::bind(GatewayConfig {
+        servers: Some(servers),
+        inherited: inherited_sockets()?.into(),
+        ..config
+    })
+    .await?;
     for address in gateway.addresses() {
         tracing::info!(%address, "gateway is ready");
     }

@@ -1,5 +1,5 @@
-//! The tokens in a server's data folder: the first administrator's, and that of the runner beside it. The server keeps them valid, so
-//! whoever may read its disk is never locked out.
+//! The tokens in a server's data folder: the first administrator's, and that of the runner beside
+//! it. The server keeps them valid, so whoever may read its disk is never locked out.
 
 use std::{
     path::{Path, PathBuf},
@@ -34,16 +34,27 @@ const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// How often the log warns of tokens that expire soon.
 const WARN_EVERY: Duration = Duration::from_secs(3600);
 
-/// Keeps a valid token of `role` and `name` in `DATA/tokens/ROLE` until `stop`, and returns that path. A sole voter has one there at once;
-/// the others start without a leader too, and have one soon after there is a leader.
-pub async fn keep(member: &Member, data: &Path, role: Role, name: &str, stop: &CancellationToken) -> Result<PathBuf> {
+/// Keeps a valid token of `role` and `name` in `DATA/tokens/ROLE` until `stop`, and returns that
+/// path. A sole voter has one there at once; the others start without a leader too, and have one
+/// soon after there is a leader.
+pub async fn keep(
+    member: &Member,
+    data: &Path,
+    role: Role,
+    name: &str,
+    stop: &CancellationToken,
+) -> Result<PathBuf> {
     let folder = data.join("tokens");
     private_folder(&folder)?;
     let (path, grant) = (folder.join(role.name()), Grant::new(role, name));
     let (node, file) = (member.node.clone(), path.clone());
     if member.is_sole_voter() {
-        refresh(&node, &path, &grant).await.with_context(|| format!("failed to keep a token in {}", path.display()))?;
-    } else if !path.exists() && !matches!(timeout(FIRST_WITHIN, refresh(&node, &path, &grant)).await, Ok(Ok(()))) {
+        refresh(&node, &path, &grant)
+            .await
+            .with_context(|| format!("failed to keep a token in {}", path.display()))?;
+    } else if !path.exists()
+        && !matches!(timeout(FIRST_WITHIN, refresh(&node, &path, &grant)).await, Ok(Ok(())))
+    {
         let (file, peer_address) = (path.display(), &member.info.peer_address);
         tracing::warn!(%file, peer_address, "no token yet, waiting for a leader to reach this server");
     }
@@ -61,26 +72,40 @@ pub async fn keep(member: &Member, data: &Path, role: Role, name: &str, stop: &C
     Ok(path)
 }
 
-/// Acts when half of the token's lifetime is over. A person's is replaced, so that copies of it expire; a machine's is renewed, since
-/// its process reads the file only once. A secret that state does not know is never adopted: it may have been revoked long ago.
+/// Acts when half of the token's lifetime is over. A person's is replaced, so that copies of it
+/// expire; a machine's is renewed, since its process reads the file only once. A secret that state
+/// does not know is never adopted: it may have been revoked long ago.
 async fn refresh(node: &Node, path: &Path, grant: &Grant) -> Result<()> {
     // By the creator, an operator finds the tokens of a server that was removed.
-    let propose = |action: TokenAction| node.propose(Proposal::new(action, Principal::system(&format!("server-{}", node.id()))));
-    let (lifetime, why) = (default_lifetime(grant.role), Some(format!("for tokens/{} in the server's data folder", grant.role)));
+    let propose = |action: TokenAction| {
+        node.propose(Proposal::new(action, Principal::system(&format!("server-{}", node.id()))))
+    };
+    let (lifetime, why) = (
+        default_lifetime(grant.role),
+        Some(format!("for tokens/{} in the server's data folder", grant.role)),
+    );
     let file = path.to_owned();
     let secret = spawn_blocking(move || tokens::read(&file)).await??;
     // State that lags behind lacks the newest tokens and revocations.
     let view = node.linearizable_view().await?;
-    let token = secret.map(|secret| Token::find(&view, &tokens::hash(&secret))).transpose()?.flatten();
+    let token =
+        secret.map(|secret| Token::find(&view, &tokens::hash(&secret))).transpose()?.flatten();
     drop(view);
     match token.filter(|token| token.grant == *grant && !token.is_revoked) {
         Some(token) if token.expires_at.since(Timestamp(unix_ms())).0 > lifetime.0 / 2 => {}
         Some(token) if !grant.role.is_person() => {
-            propose(TokenAction::Renew { token: token.id(), lifetime: Some(lifetime), why }).await?;
+            propose(TokenAction::Renew { token: token.id(), lifetime: Some(lifetime), why })
+                .await?;
         }
         _ => {
             let (secret, file) = (tokens::generate(grant.role)?, path.to_owned());
-            propose(TokenAction::Create { hash: tokens::hash(&secret), grant: Box::new(grant.clone()), lifetime, why }).await?;
+            propose(TokenAction::Create {
+                hash: tokens::hash(&secret),
+                grant: Box::new(grant.clone()),
+                lifetime,
+                why,
+            })
+            .await?;
             spawn_blocking(move || tokens::write(&file, &secret)).await??;
             tracing::info!(file = %path.display(), holder = %grant.holder(), "wrote a new token");
         }
@@ -94,7 +119,8 @@ pub async fn warn_of_expiry(node: Node, stop: CancellationToken) {
         let now = Timestamp(unix_ms());
         match next_machine_expiry(&node.view(), now) {
             Ok(Some(at)) if at.since(now) <= EXPIRY_WARNING => {
-                let hint = "`swell token ls --state expiring` lists them, `swell token renew` renews them";
+                let hint =
+                    "`swell token ls --state expiring` lists them, `swell token renew` renews them";
                 tracing::warn!(first_in = %at.since(now), hint, "tokens of machines expire soon");
             }
             Ok(_) => {}

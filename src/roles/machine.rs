@@ -1,4 +1,5 @@
-//! The way of an agent, runner or gateway to the servers: with the identity that it has or gets by joining, or with a token on loopback.
+//! The way of an agent, runner or gateway to the servers: with the identity that it has or gets by
+//! joining, or with a token on loopback.
 
 use std::path::PathBuf;
 
@@ -24,7 +25,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Uses the first that there is of: token file, identity, join token, SWELL_TOKEN. That variable may be meant for client commands.
+    /// Uses the first that there is of: token file, identity, join token, SWELL_TOKEN. That
+    /// variable may be meant for client commands.
     pub async fn servers(mut self) -> Result<Servers> {
         if self.is_once() && !self.will_join()? {
             return Err(misconfigured(anyhow!(
@@ -37,7 +39,14 @@ impl Machine {
             Some(identity) => Servers::joined(identity, self.servers, &self.data).await,
             None => {
                 let token = self.token().map_err(misconfigured)?;
-                Servers::local(if self.servers.is_empty() { vec![LOCAL_SERVER.to_owned()] } else { self.servers }, token.trim())
+                Servers::local(
+                    if self.servers.is_empty() {
+                        vec![LOCAL_SERVER.to_owned()]
+                    } else {
+                        self.servers
+                    },
+                    token.trim(),
+                )
             }
         };
         servers.map_err(|error| misconfigured(error.into()))
@@ -49,31 +58,46 @@ impl Machine {
     }
 
     fn will_join(&self) -> Result<bool> {
-        let has_joined = Identity::load(&self.data).map_err(|error| misconfigured(error.into()))?.is_some();
-        Ok(!has_joined && self.token_file.is_none() && self.join.as_ref().is_some_and(|text| !text.is_empty()))
+        let has_joined =
+            Identity::load(&self.data).map_err(|error| misconfigured(error.into()))?.is_some();
+        Ok(!has_joined
+            && self.token_file.is_none()
+            && self.join.as_ref().is_some_and(|text| !text.is_empty()))
     }
 
     async fn identity(&self) -> Result<Option<Identity>> {
-        if let Some(identity) = Identity::load(&self.data).map_err(|error| misconfigured(error.into()))? {
-            let (has, needs, data) = (identity.claims().role, self.applicant.role(), self.data.display());
-            let wrong = || anyhow!("{data} has an identity of the role {has}; give the {needs} a folder of its own with --data");
+        if let Some(identity) =
+            Identity::load(&self.data).map_err(|error| misconfigured(error.into()))?
+        {
+            let (has, needs, data) =
+                (identity.claims().role, self.applicant.role(), self.data.display());
+            let wrong = || {
+                anyhow!(
+                    "{data} has an identity of the role {has}; give the {needs} a folder of its own with --data"
+                )
+            };
             return if has == needs { Ok(Some(identity)) } else { Err(misconfigured(wrong())) };
         }
-        let Some(text) = self.join.as_ref().filter(|text| !text.is_empty()) else { return Ok(None) };
+        let Some(text) = self.join.as_ref().filter(|text| !text.is_empty()) else {
+            return Ok(None);
+        };
         let mut token = text.parse::<JoinToken>().map_err(|error| misconfigured(error.into()))?;
         if !self.servers.is_empty() {
             token.servers.clone_from(&self.servers);
         }
         let key = MachineKey::open(&self.data).map_err(|error| misconfigured(error.into()))?;
         let joined = swell_session::join(key, &token, self.applicant.clone()).await;
-        let identity = joined.map_err(|error| if error.needs_change() { misconfigured(error.into()) } else { error.into() })?;
+        let identity = joined.map_err(|error| {
+            if error.needs_change() { misconfigured(error.into()) } else { error.into() }
+        })?;
         tracing::info!(name = identity.claims().name, "joined the cluster");
         Ok(Some(identity))
     }
 
     fn token(&self) -> Result<String> {
         if let Some(file) = &self.token_file {
-            return std::fs::read_to_string(file).with_context(|| format!("failed to read the token in {}", file.display()));
+            return std::fs::read_to_string(file)
+                .with_context(|| format!("failed to read the token in {}", file.display()));
         }
         let role = self.applicant.role();
         std::env::var("SWELL_TOKEN").ok().with_context(|| {

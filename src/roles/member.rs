@@ -29,7 +29,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{bind, lock_folder, misconfigured, private_folder, server_identity::PeerAuthenticator};
 
-/// Exists from before a join until the log does. It tells a new server from one that has lost its log.
+/// Exists from before a join until the log does. It tells a new server from one that has lost its
+/// log.
 const JOINING_FILE: &str = "joining";
 
 /// How long a sole voter may take to lead and to apply its log.
@@ -55,8 +56,14 @@ pub struct MemberOptions {
 impl MemberOptions {
     /// The facts that this server states about itself.
     pub fn info(&self) -> ServerInfo {
-        let host = self.advertise.as_deref().and_then(|address| address.rsplit_once(':')).map_or(&*self.host, |(host, _)| host);
-        let reached = |at: SocketAddr| if at.ip().is_unspecified() { format!("{host}:{}", at.port()) } else { at.to_string() };
+        let host = self
+            .advertise
+            .as_deref()
+            .and_then(|address| address.rsplit_once(':'))
+            .map_or(&*self.host, |(host, _)| host);
+        let reached = |at: SocketAddr| {
+            if at.ip().is_unspecified() { format!("{host}:{}", at.port()) } else { at.to_string() }
+        };
         ServerInfo {
             name: self.name.clone(),
             api_address: self.advertise.clone().unwrap_or_else(|| reached(self.listen)),
@@ -82,27 +89,35 @@ pub struct Member {
 }
 
 impl Member {
-    /// Starts the server of the folder, whose API listens on `api`. An empty folder first joins with the token `join`. Waits for a leader
-    /// only where that can be nobody else.
-    pub async fn start(options: &MemberOptions, join: Option<&str>, api: SocketAddr, election_timeout: Duration) -> Result<Self> {
+    /// Starts the server of the folder, whose API listens on `api`. An empty folder first joins
+    /// with the token `join`. Waits for a leader only where that can be nobody else.
+    pub async fn start(
+        options: &MemberOptions,
+        join: Option<&str>,
+        api: SocketAddr,
+        election_timeout: Duration,
+    ) -> Result<Self> {
         let data = &options.data;
         private_folder(data)?;
         let lock = lock_folder(data, "server")?;
         let listener = bind(options.peer_listen, "--peer-listen")?;
-        let mut info = MemberOptions { listen: api, peer_listen: listener.local_addr()?, ..options.clone() }.info();
+        let mut info =
+            MemberOptions { listen: api, peer_listen: listener.local_addr()?, ..options.clone() }
+                .info();
         let identity = match ServerIdentity::load(data)? {
             Some(identity) => identity,
             None => join_cluster(data, join, &info).await?,
         };
         let token = join.and_then(|token| token.parse::<JoinToken>().ok());
         if token.is_some_and(|token| token.authority != identity.identity.authority()) {
-            let hint =
-                "if the CA was rotated, remove the token; to join another cluster, stop this server and empty its data folder";
+            let hint = "if the CA was rotated, remove the token; to join another cluster, stop this server and empty its data folder";
             tracing::warn!(data = %data.display(), hint, "join token ignored, it names another CA");
         }
         let (id, is_new) = (identity.id, data.join(JOINING_FILE).exists());
         if !is_new && !has_log(data) {
-            let hint = format!("run `swell cluster remove {id}` on another server, empty this folder, and join again");
+            let hint = format!(
+                "run `swell cluster remove {id}` on another server, empty this folder, and join again"
+            );
             return Err(misconfigured(anyhow!(
                 "{} has lost its log, and with it the votes that it gave; {hint}",
                 data.display()
@@ -110,10 +125,12 @@ impl Member {
         }
         let authenticator = PeerAuthenticator::new(&identity);
         let peers = Peers::new(id, Arc::<PeerAuthenticator>::clone(&authenticator));
-        let node_options = swell_raft::Options::new(data, id).with_election_timeout(election_timeout);
+        let node_options =
+            swell_raft::Options::new(data, id).with_election_timeout(election_timeout);
         let node = Node::start_with_peers(node_options, peers.clone()).await?;
         if is_new {
-            fs::remove_file(data.join(JOINING_FILE)).with_context(|| format!("failed to write in {}", data.display()))?;
+            fs::remove_file(data.join(JOINING_FILE))
+                .with_context(|| format!("failed to write in {}", data.display()))?;
         }
         if let Some(recorded) = Servers::load(&node.view())?.members.remove(&id) {
             info.name = recorded.info.name;
@@ -122,7 +139,17 @@ impl Member {
         authenticator.attach(&node, &info.api_address, &closing).await?;
         let (serving, closed) = (peers.clone(), closing.clone().cancelled_owned());
         let peer_port = tokio::spawn(async move { serving.serve(listener, closed).await });
-        let member = Self { id, node, peers, info, identity, authenticator, closing, peer_port, _lock: lock };
+        let member = Self {
+            id,
+            node,
+            peers,
+            info,
+            identity,
+            authenticator,
+            closing,
+            peer_port,
+            _lock: lock,
+        };
         if let Err(error) = member.prepare().await {
             member.shutdown().await.ok();
             return Err(error);
@@ -142,7 +169,13 @@ impl Member {
 
     /// Whether it is a majority by itself.
     pub fn is_sole_voter(&self) -> bool {
-        self.node.local_members().servers.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).eq([self.id])
+        self.node
+            .local_members()
+            .servers
+            .iter()
+            .filter(|(_, member)| member.is_voter)
+            .map(|(id, _)| *id)
+            .eq([self.id])
     }
 
     /// Fails if this program cannot run at the cluster's feature level.
@@ -187,11 +220,17 @@ pub async fn until_leading(node: &Node) -> Result<()> {
             sleep(ASK_AGAIN_AFTER).await;
         }
     };
-    timeout(LEADS_WITHIN, caught_up).await.context("this server did not begin to lead; its log above says why")
+    timeout(LEADS_WITHIN, caught_up)
+        .await
+        .context("this server did not begin to lead; its log above says why")
 }
 
 /// A join that was interrupted is repeated with the same key, and gets the same id.
-async fn join_cluster(data: &Path, token: Option<&str>, info: &ServerInfo) -> Result<ServerIdentity> {
+async fn join_cluster(
+    data: &Path,
+    token: Option<&str>,
+    info: &ServerInfo,
+) -> Result<ServerIdentity> {
     let folder = data.display();
     if has_log(data) {
         let hint = "if `swell cluster init` was interrupted, repeat it; else put identity/ back, or join with an empty folder";
@@ -207,8 +246,15 @@ async fn join_cluster(data: &Path, token: Option<&str>, info: &ServerInfo) -> Re
     let token: JoinToken = token.parse().context("--join").map_err(misconfigured)?;
     let marked = File::create(data.join(JOINING_FILE)).and_then(|_| File::open(data)?.sync_all());
     marked.with_context(|| format!("failed to write in {folder}"))?;
-    let joined = swell_session::join(MachineKey::open(data)?, &token, Applicant::Server(info.clone().into())).await;
-    joined.map_err(|error| if error.needs_change() { misconfigured(error.into()) } else { error.into() })?;
+    let joined = swell_session::join(
+        MachineKey::open(data)?,
+        &token,
+        Applicant::Server(info.clone().into()),
+    )
+    .await;
+    joined.map_err(|error| {
+        if error.needs_change() { misconfigured(error.into()) } else { error.into() }
+    })?;
     crash::point("member::joined");
     ServerIdentity::load(data)?.with_context(|| format!("the identity in {folder} is gone"))
 }

@@ -68,7 +68,8 @@ const REMOVE_MIRRORS_EVERY: Duration = Duration::from_secs(3600);
 /// The memory of a machine that does not tell, in bytes.
 const MEMORY_UNKNOWN: u64 = 4 << 30;
 
-/// Sets up logging and the async runtime, and runs `role` until it ends or receives SIGTERM or SIGINT.
+/// Sets up logging and the async runtime, and runs `role` until it ends or receives SIGTERM or
+/// SIGINT.
 pub fn run<F>(json: bool, role: impl FnOnce(CancellationToken) -> F) -> Result<()>
 where
     F: Future<Output = Result<()>>,
@@ -77,14 +78,19 @@ where
     let filter = EnvFilter::try_from_env("SWELL_LOG")
         .unwrap_or_else(|_| EnvFilter::new("info,openraft=off,h2=error,ractor_cluster=error"));
     let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(ansi);
+    let log = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(std::io::stderr)
+        .with_ansi(ansi);
     if json {
         log.json().init()
     } else {
         log.with_target(false).init()
     }
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().enable_all().build().context("failed to start the async runtime")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("failed to start the async runtime")?;
     let result = runtime.block_on(async {
         let stop = CancellationToken::new();
         let mut terminate = signal(SignalKind::terminate()).context("failed to handle SIGTERM")?;
@@ -112,11 +118,12 @@ where
     result
 }
 
-/// Raises the limit of open files to the hard limit, and returns it: each connection takes one. Only for roles that hold many
-/// connections, since children inherit the limit.
+/// Raises the limit of open files to the hard limit, and returns it: each connection takes one.
+/// Only for roles that hold many connections, since children inherit the limit.
 pub fn open_files_max() -> u64 {
     let limits = getrlimit(Resource::RLIMIT_NOFILE);
-    match limits.and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map(|()| hard)) {
+    match limits.and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map(|()| hard))
+    {
         Ok(hard) => hard,
         Err(error) => {
             tracing::warn!(%error, "failed to raise the limit of open files, which bounds the number of connections");
@@ -125,7 +132,8 @@ pub fn open_files_max() -> u64 {
     }
 }
 
-/// Creates a folder that only its owner may enter. Those above it stay open: other roles, as other users, keep theirs there.
+/// Creates a folder that only its owner may enter. Those above it stay open: other roles, as other
+/// users, keep theirs there.
 pub fn private_folder(path: &Path) -> Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     created(path, path.parent().map_or(Ok(()), std::fs::create_dir_all))?;
@@ -198,7 +206,10 @@ mod tests {
         assert_eq!(exit_of(&error), Exit::Usage);
         assert_eq!(exit_of(&AgentError::NotIsolated(String::new()).into()), Exit::Usage);
         assert_eq!(exit_of(&private_folder(Path::new("/dev/null/data")).unwrap_err()), Exit::Usage);
-        assert_eq!(exit_of(&anyhow::anyhow!("this server has stopped: the disk is full")), Exit::Failed);
+        assert_eq!(
+            exit_of(&anyhow::anyhow!("this server has stopped: the disk is full")),
+            Exit::Failed
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Converts command line arguments to the options of each role. A wrong value is an error with a hint.
+//! Converts command line arguments to the options of each role. A wrong value is an error with a
+//! hint.
 
 use std::{num::NonZeroU32, path::Path};
 
@@ -9,7 +10,8 @@ use swell_backup::Schedule;
 use swell_cli::{
     Globals,
     roles::{
-        AgentArgs, DevArgs, GatewayArgs, MemberArgs, PrometheusArgs, RunnerArgs, ServerArgs, Tuning, Upstream, default_data_dir,
+        AgentArgs, DevArgs, GatewayArgs, MemberArgs, PrometheusArgs, RunnerArgs, ServerArgs,
+        Tuning, Upstream, default_data_dir,
     },
 };
 use swell_gateway::{GatewayConfig, Listener};
@@ -32,8 +34,10 @@ use super::{
 /// The folder, name and addresses of a server.
 pub fn member(args: MemberArgs) -> Result<MemberOptions> {
     let host = host_name()?;
-    let name =
-        args.name.map_or_else(|| host.parse(), Ok).context("the host name is no name for a server; give one with --name")?;
+    let name = args
+        .name
+        .map_or_else(|| host.parse(), Ok)
+        .context("the host name is no name for a server; give one with --name")?;
     Ok(MemberOptions {
         data: args.data.unwrap_or_else(|| default_data_dir("server")),
         name,
@@ -48,18 +52,42 @@ pub fn member(args: MemberArgs) -> Result<MemberOptions> {
 /// The options of `swell server`.
 pub fn server(args: ServerArgs, globals: &Globals) -> Result<server::Options> {
     args.check().map_err(anyhow::Error::msg)?;
-    let runner =
-        server::RunnerOptions { config: args.runner_config, json: globals.json, allow_unisolated: args.allow_unisolated };
+    let runner = server::RunnerOptions {
+        config: args.runner_config,
+        json: globals.json,
+        allow_unisolated: args.allow_unisolated,
+    };
     let runner = args.runner.then_some(runner);
-    let content = args.tuning.keys.get("content").cloned().map(toml::Value::try_into::<ContentSettings>).transpose();
-    let content = content.with_context(|| format!("{}: `[content]` is wrong", args.tuning.file.display()))?.unwrap_or_default();
-    let webhooks = args.tuning.keys.get("webhook").cloned().map_or(Ok(Vec::new()), toml::Value::try_into);
-    let webhooks = webhooks.with_context(|| format!("{}: a `[[webhook]]` is wrong", args.tuning.file.display()))?;
-    let backup = args.tuning.keys.get("backup").map(|table| anyhow::Ok(Schedule::new(table.clone().try_into()?)?));
-    let backup = backup.transpose().with_context(|| format!("{}: `[backup]` is wrong", args.tuning.file.display()))?;
-    let quota =
-        swell_http::Quota { rate: NonZeroU32::new(args.token_rate), concurrency: NonZeroU32::new(args.token_concurrency) };
-    let certificate = args.tls_cert.zip(args.tls_key).map(|(chain, key)| swell_http::CertificateFiles { chain, key });
+    let content = args
+        .tuning
+        .keys
+        .get("content")
+        .cloned()
+        .map(toml::Value::try_into::<ContentSettings>)
+        .transpose();
+    let content = content
+        .with_context(|| format!("{}: `[content]` is wrong", args.tuning.file.display()))?
+        .unwrap_or_default();
+    let webhooks =
+        args.tuning.keys.get("webhook").cloned().map_or(Ok(Vec::new()), toml::Value::try_into);
+    let webhooks = webhooks
+        .with_context(|| format!("{}: a `[[webhook]]` is wrong", args.tuning.file.display()))?;
+    let backup = args
+        .tuning
+        .keys
+        .get("backup")
+        .map(|table| anyhow::Ok(Schedule::new(table.clone().try_into()?)?));
+    let backup = backup
+        .transpose()
+        .with_context(|| format!("{}: `[backup]` is wrong", args.tuning.file.display()))?;
+    let quota = swell_http::Quota {
+        rate: NonZeroU32::new(args.token_rate),
+        concurrency: NonZeroU32::new(args.token_concurrency),
+    };
+    let certificate = args
+        .tls_cert
+        .zip(args.tls_key)
+        .map(|(chain, key)| swell_http::CertificateFiles { chain, key });
     Ok(server::Options {
         member: member(args.member)?,
         join: args.join,
@@ -102,7 +130,12 @@ pub fn runner(args: RunnerArgs, globals: &Globals) -> Result<runner::Options> {
     let resources = Resources { cpu_millis, memory: args.memory.unwrap_or(all.memory) };
     let data = args.upstream.data.clone().unwrap_or_else(|| default_data_dir("runner"));
     Ok(runner::Options {
-        machine: machine(&args.upstream, globals, &data, Applicant::Runner { name: name(&args.upstream)?, once: args.once }),
+        machine: machine(
+            &args.upstream,
+            globals,
+            &data,
+            Applicant::Runner { name: name(&args.upstream)?, once: args.once },
+        ),
         data,
         resources,
         scale_hook: args.scale_hook.map(|program| ScaleHook {
@@ -119,9 +152,14 @@ pub fn runner(args: RunnerArgs, globals: &Globals) -> Result<runner::Options> {
 
 /// The table `[name]` of a role's file, or its defaults.
 fn table<T: Default + serde::de::DeserializeOwned>(tuning: &Tuning, name: &str) -> Result<T> {
-    let read = tuning.keys.get(name).cloned().map_or_else(|| Ok(T::default()), toml::Value::try_into);
+    let read =
+        tuning.keys.get(name).cloned().map_or_else(|| Ok(T::default()), toml::Value::try_into);
     read.map_err(|error| {
-        anyhow::anyhow!("{}: [{name}]: {}", tuning.file.display(), error.to_string().trim_end().replace('\n', " "))
+        anyhow::anyhow!(
+            "{}: [{name}]: {}",
+            tuning.file.display(),
+            error.to_string().trim_end().replace('\n', " ")
+        )
     })
 }
 
@@ -147,7 +185,10 @@ const UPLOAD_RATE_MIN: u64 = 256 << 10;
 /// The options of `swell agent`.
 pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machine)> {
     let name: TargetName = name(&args.upstream)?.parse()?;
-    anyhow::ensure!(args.cache.is_none() || args.peer_port != 0, "a cache needs a peer port; remove `peer_port = 0` or `cache`");
+    anyhow::ensure!(
+        args.cache.is_none() || args.peer_port != 0,
+        "a cache needs a peer port; remove `peer_port = 0` or `cache`"
+    );
     anyhow::ensure!(
         args.upload_rate.is_none_or(|rate| rate.0 >= UPLOAD_RATE_MIN),
         "`upload_rate` must be at least 256KiB; to upload nothing, set `peer_port = 0`"
@@ -165,16 +206,27 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machin
     };
     let data = args.upstream.data.clone().unwrap_or_else(|| default_data_dir("agent"));
     let TargetInfo { name, region, zone, labels, address, .. } = info.clone();
-    let applicant =
-        Applicant::Agent { name: name.to_string(), region: Some(region), zone: Some(zone), labels, address: Some(address) };
+    let applicant = Applicant::Agent {
+        name: name.to_string(),
+        region: Some(region),
+        zone: Some(zone),
+        labels,
+        address: Some(address),
+    };
     let machine = machine(&args.upstream, globals, &data, applicant);
     let mut options = AgentOptions::new(info, data);
     options.reserve = args.reserve;
-    (options.peer_port, options.upload_rate, options.cache) = (args.peer_port, args.upload_rate, args.cache);
+    (options.peer_port, options.upload_rate, options.cache) =
+        (args.peer_port, args.upload_rate, args.cache);
     options.service_data = args.service_data.unwrap_or(options.service_data);
     options.id_claims = args.id_claims.unwrap_or(options.id_claims);
-    options.private_paths =
-        globals.token_file.iter().filter(|file| file.is_file()).cloned().chain(["/etc/swell".into()]).collect();
+    options.private_paths = globals
+        .token_file
+        .iter()
+        .filter(|file| file.is_file())
+        .cloned()
+        .chain(["/etc/swell".into()])
+        .collect();
     options.policy = policy(args.tuning)?;
     options.allow_unisolated = args.allow_unisolated;
     Ok((options, machine))
@@ -182,9 +234,14 @@ pub fn agent(args: AgentArgs, globals: &Globals) -> Result<(AgentOptions, Machin
 
 /// The `[policy]` of an agent's file.
 fn policy(mut tuning: Tuning) -> Result<Policy> {
-    let read = tuning.keys.remove("policy").map_or_else(|| Ok(Policy::default()), toml::Value::try_into);
+    let read =
+        tuning.keys.remove("policy").map_or_else(|| Ok(Policy::default()), toml::Value::try_into);
     read.map_err(|error| {
-        anyhow::anyhow!("{}: [policy]: {}", tuning.file.display(), error.to_string().trim_end().replace('\n', " "))
+        anyhow::anyhow!(
+            "{}: [policy]: {}",
+            tuning.file.display(),
+            error.to_string().trim_end().replace('\n', " ")
+        )
     })
 }
 
@@ -196,28 +253,48 @@ pub fn gateway(args: GatewayArgs, globals: &Globals) -> Result<(GatewayConfig, M
     config.name = name(&args.upstream)?;
     config.table_file.get_or_insert_with(|| data.join("routes"));
     if !args.listen.is_empty() {
-        config.listeners = args.listen.into_iter().map(|address| Listener { address, service: None, tls: false }).collect();
+        config.listeners = args
+            .listen
+            .into_iter()
+            .map(|address| Listener { address, service: None, tls: false })
+            .collect();
     }
-    config.listeners.extend(args.https.into_iter().map(|address| Listener { address, service: None, tls: true }));
-    config.certificate_files = args.certs.into_iter().map(|(chain, key)| (chain.into(), key.into())).collect();
-    (config.redirects, config.access_log, config.data_dir) = (!args.no_redirect, args.access_log, Some(data.clone()));
+    config.listeners.extend(args.https.into_iter().map(|address| Listener {
+        address,
+        service: None,
+        tls: true,
+    }));
+    config.certificate_files =
+        args.certs.into_iter().map(|(chain, key)| (chain.into(), key.into())).collect();
+    (config.redirects, config.access_log, config.data_dir) =
+        (!args.no_redirect, args.access_log, Some(data.clone()));
     if let Some(service) = args.service {
         config.listeners.iter_mut().for_each(|listener| listener.service = Some(service.clone()));
     }
-    args.hosts.iter().try_for_each(|(host, service)| config.hosts.name(host, service)).map_err(anyhow::Error::msg)?;
+    args.hosts
+        .iter()
+        .try_for_each(|(host, service)| config.hosts.name(host, service))
+        .map_err(anyhow::Error::msg)?;
     config.hosts.environments.extend(args.environments);
     config.hosts.all_environments = args.all_envs;
     config.admin = args.admin.or(config.admin);
     config.region = args.region.unwrap_or(config.region);
     config.zone = args.zone.unwrap_or(config.zone);
-    let machine = machine(&args.upstream, globals, &data, Applicant::Gateway { name: config.name.clone() });
+    let machine =
+        machine(&args.upstream, globals, &data, Applicant::Gateway { name: config.name.clone() });
     Ok((config, machine))
 }
 
 /// A gateway's configuration from the settings that have no flag.
 fn tuned(tuning: Tuning) -> Result<GatewayConfig> {
     let read = tuning.keys.try_into::<GatewayConfig>();
-    read.map_err(|error| anyhow::anyhow!("{}: {}", tuning.file.display(), error.to_string().trim_end().replace('\n', " ")))
+    read.map_err(|error| {
+        anyhow::anyhow!(
+            "{}: {}",
+            tuning.file.display(),
+            error.to_string().trim_end().replace('\n', " ")
+        )
+    })
 }
 
 fn name(upstream: &Upstream) -> Result<String> {
@@ -225,13 +302,20 @@ fn name(upstream: &Upstream) -> Result<String> {
 }
 
 fn host_name() -> Result<String> {
-    let name = nix::unistd::gethostname().context("failed to read this machine's host name; name it with --name")?;
+    let name = nix::unistd::gethostname()
+        .context("failed to read this machine's host name; name it with --name")?;
     Ok(name.to_string_lossy().to_lowercase())
 }
 
 fn machine(upstream: &Upstream, globals: &Globals, data: &Path, applicant: Applicant) -> Machine {
     let Upstream { join, servers, .. } = upstream.clone();
-    Machine { data: data.to_owned(), applicant, join, token_file: globals.token_file.clone(), servers }
+    Machine {
+        data: data.to_owned(),
+        applicant,
+        join,
+        token_file: globals.token_file.clone(),
+        servers,
+    }
 }
 
 #[cfg(test)]
@@ -258,27 +342,44 @@ mod tests {
 
     #[test]
     fn gateway_example_shows_every_limit_with_its_default() {
-        let path = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("config/gateway.toml");
+        let path =
+            Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("config/gateway.toml");
         let text = std::fs::read_to_string(path).unwrap();
         let limits = text.split_once("#[limits]\n").unwrap().1;
-        let settings =
-            limits.lines().filter_map(|line| line.strip_prefix('#')).filter(|line| line.starts_with(char::is_lowercase));
-        let table = format!("trust_forwarded = false\n[limits]\n{}", settings.collect::<Vec<_>>().join("\n"));
+        let settings = limits
+            .lines()
+            .filter_map(|line| line.strip_prefix('#'))
+            .filter(|line| line.starts_with(char::is_lowercase));
+        let table = format!(
+            "trust_forwarded = false\n[limits]\n{}",
+            settings.collect::<Vec<_>>().join("\n")
+        );
         let shown: toml::Table = table.parse().unwrap();
         let (read, default) = (tuned(tuning(&table)).unwrap(), GatewayConfig::default());
         let default = serde_json::to_value(default).unwrap();
         assert_eq!(serde_json::to_value(read).unwrap(), default);
-        let bounds: Vec<&String> = default["limits"].as_object().map(|bounds| bounds.keys().collect()).unwrap();
-        let missing: Vec<_> = bounds.into_iter().filter(|bound| shown["limits"].get(bound.as_str()).is_none()).collect();
+        let bounds: Vec<&String> =
+            default["limits"].as_object().map(|bounds| bounds.keys().collect()).unwrap();
+        let missing: Vec<_> = bounds
+            .into_iter()
+            .filter(|bound| shown["limits"].get(bound.as_str()).is_none())
+            .collect();
         assert!(missing.is_empty(), "config/gateway.toml must show {missing:?}");
     }
 
     #[test]
     fn agent_example_shows_a_policy_and_misspelled_one_is_refused() {
-        let path = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("config/agent.toml");
+        let path =
+            Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("config/agent.toml");
         let text = std::fs::read_to_string(path).unwrap();
-        let settings = text.lines().filter_map(|line| line.strip_prefix('#')).filter(|line| !line.starts_with(' '));
-        assert_ne!(policy(tuning(&settings.collect::<Vec<_>>().join("\n"))).unwrap(), Policy::default());
+        let settings = text
+            .lines()
+            .filter_map(|line| line.strip_prefix('#'))
+            .filter(|line| !line.starts_with(' '));
+        assert_ne!(
+            policy(tuning(&settings.collect::<Vec<_>>().join("\n"))).unwrap(),
+            Policy::default()
+        );
         let said = policy(tuning("[policy.grant.shop]\nuser = ['shop']")).unwrap_err().to_string();
         assert!(said.contains("unknown field `user`") && said.contains("grant.shop"), "{said}");
     }
@@ -287,7 +388,14 @@ mod tests {
     fn wrong_gateway_setting_is_refused_with_file_and_key() {
         let said = |text: &str| tuned(tuning(text)).unwrap_err().to_string();
         let wrong = said("[limits]\nidle_timeout = 3");
-        assert!(wrong.starts_with("/etc/swell/gateway.toml: ") && wrong.contains("`limits.idle_timeout`"), "{wrong}");
-        assert!(said("[limits]\nconections_max = 3").contains("unknown field `conections_max`, expected one of"));
+        assert!(
+            wrong.starts_with("/etc/swell/gateway.toml: ")
+                && wrong.contains("`limits.idle_timeout`"),
+            "{wrong}"
+        );
+        assert!(
+            said("[limits]\nconections_max = 3")
+                .contains("unknown field `conections_max`, expected one of")
+        );
     }
 }

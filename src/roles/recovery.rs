@@ -1,5 +1,5 @@
-//! Restore, rehearsal and recovery. Each ends alike: a data folder becomes the only server of a new generation. Blocking, on a thread of the
-//! runtime. Says nothing to people: `cli` does.
+//! Restore, rehearsal and recovery. Each ends alike: a data folder becomes the only server of a new
+//! generation. Blocking, on a thread of the runtime. Says nothing to people: `cli` does.
 
 use std::{
     fs::{self, File},
@@ -31,7 +31,8 @@ use tokio::runtime::Handle;
 
 use super::{member::until_leading, options, private_folder, unfinished::Unfinished};
 
-/// The folders that a restore writes beside those of consensus, and the cache that would contradict them.
+/// The folders that a restore writes beside those of consensus, and the cache that would contradict
+/// them.
 const FOLDERS: [&str; 3] = ["identity", "content", "repositories"];
 const ARTIFACTS_AT_ONCE: usize = 500;
 
@@ -49,14 +50,23 @@ impl Recovery for LocalRecovery {
 
     fn rehearse(&self, backup: &BackupFile, below: &Path) -> Result<BackupManifest> {
         let folder = tempfile::Builder::new().prefix("swell-rehearsal-").tempdir_in(below);
-        let folder =
-            folder.with_context(|| format!("failed to create a folder in {}; name another with --in", below.display()))?;
+        let folder = folder.with_context(|| {
+            format!("failed to create a folder in {}; name another with --in", below.display())
+        })?;
         let data = folder.path().join("data");
         private_folder(&data)?;
         let listen = ([127, 0, 0, 1], 0).into();
         let name = Some("rehearsal".parse()?);
-        let nowhere = MemberArgs { data: None, name, listen, advertise: None, peer_listen: None, peer_advertise: None };
-        let (manifest, begun) = restore_into(open(backup)?, &data, &options::member(nowhere)?.info())?;
+        let nowhere = MemberArgs {
+            data: None,
+            name,
+            listen,
+            advertise: None,
+            peer_listen: None,
+            peer_advertise: None,
+        };
+        let (manifest, begun) =
+            restore_into(open(backup)?, &data, &options::member(nowhere)?.info())?;
         let missing = begun.missing_objects;
         ensure!(
             missing == 0,
@@ -65,24 +75,39 @@ impl Recovery for LocalRecovery {
         Ok(manifest)
     }
 
-    fn plan(&self, backup: Option<&BackupFile>, server: MemberArgs) -> Result<(PathBuf, RecoveryPoint)> {
+    fn plan(
+        &self,
+        backup: Option<&BackupFile>,
+        server: MemberArgs,
+    ) -> Result<(PathBuf, RecoveryPoint)> {
         let data = options::member(server)?.data;
         let point = match backup {
             Some(backup) => check_unused(&data).and_then(|()| open(backup))?.point,
             None => {
                 let folder = open_survivor(&data)?;
-                RecoveryPoint { term: folder.last_term()?, index: folder.last_index(), ..recovery_point(&folder.state().view())? }
+                RecoveryPoint {
+                    term: folder.last_term()?,
+                    index: folder.last_index(),
+                    ..recovery_point(&folder.state().view())?
+                }
             }
         };
         Ok((data, point))
     }
 
-    fn begin_generation(&self, backup: Option<&BackupFile>, server: MemberArgs) -> Result<NewGeneration> {
+    fn begin_generation(
+        &self,
+        backup: Option<&BackupFile>,
+        server: MemberArgs,
+    ) -> Result<NewGeneration> {
         let member = options::member(server)?;
         let (data, info) = (&member.data, member.info());
         private_folder(data)?;
-        let lock = File::open(data).with_context(|| format!("failed to open {}", data.display()))?;
-        lock.try_lock().with_context(|| format!("another restore or recovery works on {}; wait for its end", data.display()))?;
+        let lock =
+            File::open(data).with_context(|| format!("failed to open {}", data.display()))?;
+        lock.try_lock().with_context(|| {
+            format!("another restore or recovery works on {}; wait for its end", data.display())
+        })?;
         match backup {
             Some(backup) => restore(open(backup)?, data, &info),
             None => recover(data, &info),
@@ -95,13 +120,20 @@ fn open(backup: &BackupFile) -> Result<Backup> {
 }
 
 fn open_content(data: &Path) -> Result<Arc<dyn ContentStore>> {
-    Ok(Arc::new(Handle::current().block_on(Embedded::open(data.join("content"), EmbeddedOptions::default()))?))
+    Ok(Arc::new(
+        Handle::current()
+            .block_on(Embedded::open(data.join("content"), EmbeddedOptions::default()))?,
+    ))
 }
 
 fn check_unused(data: &Path) -> Result<()> {
-    let is_used =
-        FOLDERS.iter().chain(&swell_raft::FOLDERS).any(|name| data.join(name).exists()) && !Unfinished::Restore.is_marked(data);
-    ensure!(!is_used, "{} holds a server's data; move it away, or name an empty folder with --data", data.display());
+    let is_used = FOLDERS.iter().chain(&swell_raft::FOLDERS).any(|name| data.join(name).exists())
+        && !Unfinished::Restore.is_marked(data);
+    ensure!(
+        !is_used,
+        "{} holds a server's data; move it away, or name an empty folder with --data",
+        data.display()
+    );
     Ok(())
 }
 
@@ -113,7 +145,9 @@ fn restore(backup: Backup, data: &Path, info: &ServerInfo) -> Result<NewGenerati
             .map(|name| data.join(name))
             .filter(|path| path.exists())
             .try_for_each(fs::remove_dir_all);
-        written.with_context(|| format!("failed to remove an unfinished restore from {}", data.display()))
+        written.with_context(|| {
+            format!("failed to remove an unfinished restore from {}", data.display())
+        })
     };
     check_unused(data)?;
     Unfinished::Restore.begin(data)?;
@@ -125,41 +159,64 @@ fn restore(backup: Backup, data: &Path, info: &ServerInfo) -> Result<NewGenerati
     Ok(restored?.1)
 }
 
-fn restore_into(backup: Backup, data: &Path, info: &ServerInfo) -> Result<(BackupManifest, NewGeneration)> {
+fn restore_into(
+    backup: Backup,
+    data: &Path,
+    info: &ServerInfo,
+) -> Result<(BackupManifest, NewGeneration)> {
     let seal_key = SealKey::from_hex(str::from_utf8(&backup.seal_key).unwrap_or_default())?;
-    let destination = Destination { folder: OfflineFolder::open(data)?, content: open_content(data)? };
+    let destination =
+        Destination { folder: OfflineFolder::open(data)?, content: open_content(data)? };
     let manifest = backup.read(Some(&destination))?;
     destination.compare(&manifest)?;
     let left_out = left_out_artifacts(&destination.folder.state().view())?;
-    let abandon = left_out.chunks(ARTIFACTS_AT_ONCE).map(|some| ArtifactAction::Abandon { digests: some.to_vec() }.into());
-    let begun = begin_generation(destination, data, info, seal_key, manifest.point.index, abandon.collect())?;
+    let abandon = left_out
+        .chunks(ARTIFACTS_AT_ONCE)
+        .map(|some| ArtifactAction::Abandon { digests: some.to_vec() }.into());
+    let begun = begin_generation(
+        destination,
+        data,
+        info,
+        seal_key,
+        manifest.point.index,
+        abandon.collect(),
+    )?;
     Ok((manifest, begun))
 }
 
 fn open_survivor(data: &Path) -> Result<OfflineFolder> {
     Unfinished::Restore.check(data)?;
-    ensure!(data.join("state").exists(), "{} holds no server's data; name the folder of a survivor with --data", data.display());
-    OfflineFolder::open(data).context("failed to open the data folder, on which no server may be running")
+    ensure!(
+        data.join("state").exists(),
+        "{} holds no server's data; name the folder of a survivor with --data",
+        data.display()
+    );
+    OfflineFolder::open(data)
+        .context("failed to open the data folder, on which no server may be running")
 }
 
 fn recover(data: &Path, info: &ServerInfo) -> Result<NewGeneration> {
-    let (folder, content, seal_key) = (open_survivor(data)?, open_content(data)?, SealKey::load(data)?);
+    let (folder, content, seal_key) =
+        (open_survivor(data)?, open_content(data)?, SealKey::load(data)?);
     // Before the step from which there is no way back.
     check_program(info, Servers::load(&folder.state().view())?.feature_level)?;
     authority_in(&folder)?;
     Unfinished::Recovery.begin(data)?;
     folder.apply_log().context("failed to apply the rest of the log")?;
     let after = folder.last_index();
-    let begun = begin_generation(Destination { folder, content }, data, info, seal_key, after, Vec::new())?;
+    let begun =
+        begin_generation(Destination { folder, content }, data, info, seal_key, after, Vec::new())?;
     Unfinished::Recovery.finish(data)?;
     Ok(begun)
 }
 
 fn authority_in(folder: &OfflineFolder) -> Result<Authority> {
-    Authority::read(&folder.state().view())?.context("this server never received the cluster's state; use another, or a backup")
+    Authority::read(&folder.state().view())?
+        .context("this server never received the cluster's state; use another, or a backup")
 }
 
-/// Continues the log after the index `after` with a new server as the only one, and applies `further` actions. May be repeated after a crash.
+/// Continues the log after the index `after` with a new server as the only one, and applies
+/// `further` actions. May be repeated after a crash.
 fn begin_generation(
     Destination { folder, content }: Destination,
     data: &Path,
@@ -170,11 +227,16 @@ fn begin_generation(
 ) -> Result<NewGeneration> {
     let (view, authority) = (folder.state().view(), authority_in(&folder)?);
     let server = Servers::load(&view)?.next_id;
-    let missing_objects =
-        if super::content::is_in_bucket(&data.join("content")) { 0 } else { count_missing_objects(&view, &content)? };
+    let missing_objects = if super::content::is_in_bucket(&data.join("content")) {
+        0
+    } else {
+        count_missing_objects(&view, &content)?
+    };
     let generation = next_generation(Cluster::load(&view)?.generation, Timestamp(unix_ms()));
     drop(view);
-    folder.make_sole_voter(server, &info.peer_address, after).context("failed to make this server the only one")?;
+    folder
+        .make_sole_voter(server, &info.peer_address, after)
+        .context("failed to make this server the only one")?;
     let begin: [Action; 2] = [
         ClusterAction::BeginGeneration { generation }.into(),
         ServerAction::Found { server, info: Box::new(info.clone()) }.into(),
@@ -186,7 +248,11 @@ fn begin_generation(
 }
 
 /// Runs the node of the folder without a network until `actions` are applied.
-async fn apply_alone(data: &Path, server: u64, actions: impl Iterator<Item = Action>) -> Result<()> {
+async fn apply_alone(
+    data: &Path,
+    server: u64,
+    actions: impl Iterator<Item = Action>,
+) -> Result<()> {
     let node = Node::start(swell_raft::Options::new(data, server)).await?;
     let applied = async {
         until_leading(&node).await?;

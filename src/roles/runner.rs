@@ -20,9 +20,13 @@ use swell_sandbox::{isolation, runtime::ShimRuntime};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{lock_folder, machine::Machine, memory, misconfigured, open_files_max, private_folder, remove_unused_mirrors};
+use super::{
+    lock_folder, machine::Machine, memory, misconfigured, open_files_max, private_folder,
+    remove_unused_mirrors,
+};
 
-/// How long the runner of a server that was killed may take to leave the data folder, and how often that is looked at.
+/// How long the runner of a server that was killed may take to leave the data folder, and how often
+/// that is looked at.
 const LOCK_WITHIN: Duration = Duration::from_secs(3);
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
@@ -46,9 +50,11 @@ pub struct Options {
 
 /// Runs a runner until `stop`. Phases that it started keep running.
 pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
-    let Options { data, git, machine, resources, scale_hook, caps, network, allow_unisolated } = options;
+    let Options { data, git, machine, resources, scale_hook, caps, network, allow_unisolated } =
+        options;
     if let Some(path) = &network.ca_file {
-        let wrong = |error| misconfigured(anyhow!("[network]: ca_file {}: {error}", path.display()));
+        let wrong =
+            |error| misconfigured(anyhow!("[network]: ca_file {}: {error}", path.display()));
         swell_runner::read_site_ca(path).map_err(wrong)?;
     }
     open_files_max();
@@ -56,7 +62,10 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
     lock_until_exit(&data).await?;
     let isolation = probe_isolation(allow_unisolated).await?;
     let git = GitSettings { ca_file: git.ca_file.or_else(|| network.ca_file.clone()), ..git };
-    let mirrors = Mirrors::open(data.join("mirrors")).await?.with_settings(&git).map_err(|error| misconfigured(error.into()))?;
+    let mirrors = Mirrors::open(data.join("mirrors"))
+        .await?
+        .with_settings(&git)
+        .map_err(|error| misconfigured(error.into()))?;
     tokio::spawn(remove_unused_mirrors(mirrors.clone(), stop.clone()));
     let attempts = AttemptsOptions {
         data_dir: data,
@@ -68,16 +77,19 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
         fetch_timeout: FETCH_TIMEOUT,
     };
     let is_once = machine.is_once();
-    let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else { return Ok(()) };
-    service::run(Membership { servers, resources, scale_hook, is_once }, attempts, mirrors, stop).await.map_err(|error| {
-        match error {
+    let Some(servers) = stop.run_until_cancelled(machine.servers()).await.transpose()? else {
+        return Ok(());
+    };
+    service::run(Membership { servers, resources, scale_hook, is_once }, attempts, mirrors, stop)
+        .await
+        .map_err(|error| match error {
             RunnerError::Token(_) => misconfigured(error.into()),
             error => error.into(),
-        }
-    })
+        })
 }
 
-/// Locks the data folder for the life of the process: work on the disk goes on for a moment after the role has returned.
+/// Locks the data folder for the life of the process: work on the disk goes on for a moment after
+/// the role has returned.
 async fn lock_until_exit(data: &Path) -> Result<()> {
     let deadline = Instant::now() + LOCK_WITHIN;
     loop {
@@ -92,10 +104,16 @@ async fn probe_isolation(allow_unisolated: bool) -> Result<isolation::Level> {
     let report = tokio::task::spawn_blocking(isolation::probe).await?;
     if let isolation::Level::None { why } = &report.level {
         if !allow_unisolated {
-            let fixes: Vec<&str> =
-                report.checks.iter().filter(|check| check.required).filter_map(|check| check.fix.as_deref()).collect();
+            let fixes: Vec<&str> = report
+                .checks
+                .iter()
+                .filter(|check| check.required)
+                .filter_map(|check| check.fix.as_deref())
+                .collect();
             let fixes = fixes.join("; ");
-            let error = anyhow!("builds cannot be isolated on this machine ({why}): {fixes}; `swell doctor` shows every check");
+            let error = anyhow!(
+                "builds cannot be isolated on this machine ({why}): {fixes}; `swell doctor` shows every check"
+            );
             return Err(misconfigured(error));
         }
         tracing::warn!(

@@ -38,7 +38,8 @@ use super::{
     upkeep,
 };
 
-/// The runner beside a server gets a third of the share of a request, so that a queue of builds keeps nobody waiting.
+/// The runner beside a server gets a third of the share of a request, so that a queue of builds
+/// keeps nobody waiting.
 const RUNNER_NICENESS: i32 = 5;
 
 /// Open files besides the API's connections: databases, git, connections to others.
@@ -92,26 +93,46 @@ pub async fn run(options: Options, stop: CancellationToken) -> Result<()> {
 }
 
 async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
-    let descriptors = usize::try_from(open_files_max().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
-    let limits = swell_http::Limits::default().within(swell_http::Machine { descriptors, memory: memory() });
+    let descriptors =
+        usize::try_from(open_files_max().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
+    let limits =
+        swell_http::Limits::default().within(swell_http::Machine { descriptors, memory: memory() });
     let agents_max = limits.agents;
-    let receivers =
-        webhooks::receivers(&options.webhooks, swell_http::event_json).map_err(|error| misconfigured(error.into()))?;
-    let vault = options.vault.clone().map(Vault::open).transpose().map_err(|error| misconfigured(error.into()))?.map(Arc::new);
-    let gates: Arc<dyn GateClient> =
-        Arc::new(Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?);
+    let receivers = webhooks::receivers(&options.webhooks, swell_http::event_json)
+        .map_err(|error| misconfigured(error.into()))?;
+    let vault = options
+        .vault
+        .clone()
+        .map(Vault::open)
+        .transpose()
+        .map_err(|error| misconfigured(error.into()))?
+        .map(Arc::new);
+    let gates: Arc<dyn GateClient> = Arc::new(
+        Gates::open(options.prometheus.as_ref()).map_err(|error| misconfigured(error.into()))?,
+    );
     let data = options.member.data.clone();
     let folder = |name: &str| data.join(name);
     Unfinished::check_none(&data).map_err(misconfigured)?;
     let listener = bind(options.member.listen, "--listen")?;
     let loopback = loopback_beside(listener.local_addr()?)?;
     let local = loopback.as_ref().unwrap_or(&listener).local_addr()?;
-    let given =
-        options.certificate.clone().map(GivenCertificate::open).transpose().map_err(|error| misconfigured(error.into()))?;
-    let starting = Member::start(&options.member, options.join.as_deref(), listener.local_addr()?, options.election_timeout);
+    let given = options
+        .certificate
+        .clone()
+        .map(GivenCertificate::open)
+        .transpose()
+        .map_err(|error| misconfigured(error.into()))?;
+    let starting = Member::start(
+        &options.member,
+        options.join.as_deref(),
+        listener.local_addr()?,
+        options.election_timeout,
+    );
     let member = match stop.run_until_cancelled(starting).await {
         None => return Ok(()),
-        Some(Err(error)) if full_disk::is_nearly_full(&data) && !error.is::<Misconfigured>() => return Err(DiskFull.into()),
+        Some(Err(error)) if full_disk::is_nearly_full(&data) && !error.is::<Misconfigured>() => {
+            return Err(DiskFull.into());
+        }
         Some(started) => started?,
     };
     let node = member.node.clone();
@@ -119,15 +140,31 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         .with_context(|| format!("failed to write the server's address to {}", data.display()))?;
     local_tokens::keep(&member, &data, Role::Admin, "admin", &stop).await?;
     tokio::spawn(local_tokens::warn_of_expiry(node.clone(), stop.clone()));
-    let content = super::content::open(&folder("content"), &options.content, &node, &member.identity, stop.clone()).await?;
+    let content = super::content::open(
+        &folder("content"),
+        &options.content,
+        &node,
+        &member.identity,
+        stop.clone(),
+    )
+    .await?;
     let proposer: Arc<dyn Proposer> = Arc::new(node.clone());
     if let Some(vault) = vault.clone() {
         tokio::spawn(stop.clone().run_until_cancelled_owned(vault.keep_token()));
     }
-    let secrets = Arc::new(swell_http::Secrets::new(node.clone(), member.identity.seal_key.clone(), vault));
-    let push_sink = RaftPushSink { node: node.clone(), proposer: Arc::clone(&proposer), content: Arc::clone(&content) };
-    let repositories = HostedRepositories::open(folder("repositories"), Arc::new(push_sink)).await?;
-    tokio::spawn(stop.clone().run_until_cancelled_owned(remove_stale_caches(repositories.clone(), node.clone())));
+    let secrets =
+        Arc::new(swell_http::Secrets::new(node.clone(), member.identity.seal_key.clone(), vault));
+    let push_sink = RaftPushSink {
+        node: node.clone(),
+        proposer: Arc::clone(&proposer),
+        content: Arc::clone(&content),
+    };
+    let repositories =
+        HostedRepositories::open(folder("repositories"), Arc::new(push_sink)).await?;
+    tokio::spawn(
+        stop.clone()
+            .run_until_cancelled_owned(remove_stale_caches(repositories.clone(), node.clone())),
+    );
     let mirrors = Mirrors::open(folder("mirrors"))
         .await?
         .with_secrets(secrets.clone())
@@ -135,13 +172,18 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
         .map_err(|error| misconfigured(error.into()))?;
     let runner = match &options.runner {
         Some(runner) => {
-            let token_file = local_tokens::keep(&member, &data, Role::Runner, member.info.name.as_str(), &stop).await?;
+            let token_file =
+                local_tokens::keep(&member, &data, Role::Runner, member.info.name.as_str(), &stop)
+                    .await?;
             Some(runner_process(runner, &folder("runner"), local, &token_file))
         }
         None => None,
     };
     tokio::spawn(super::remove_unused_mirrors(mirrors.clone(), stop.clone()));
-    let remotes = Arc::new(swell_actors::Remotes::new(mirrors.clone(), Arc::new(CommitStatuses::new(secrets.clone()))));
+    let remotes = Arc::new(swell_actors::Remotes::new(
+        mirrors.clone(),
+        Arc::new(CommitStatuses::new(secrets.clone())),
+    ));
     let commits = Commits::new(node.clone(), Some(mirrors));
     let mut tree = swell_actors::start(swell_actors::Options {
         node: node.clone(),
@@ -160,7 +202,8 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     })
     .await?;
     let sessions: Arc<dyn SessionSink> = Arc::new(tree.sessions());
-    let backups = Backups::new(node.clone(), Arc::clone(&content), member.identity.seal_key.to_hex());
+    let backups =
+        Backups::new(node.clone(), Arc::clone(&content), member.identity.seal_key.to_hex());
     if let Some(schedule) = options.backup.clone() {
         tokio::spawn(stop.clone().run_until_cancelled_owned(schedule.run(backups.clone())));
     }
@@ -213,8 +256,8 @@ async fn serve(options: Options, stop: CancellationToken) -> Result<()> {
     closed
 }
 
-/// A listener on loopback, unless `api` is reached there: the tokens in the data folder are sent nowhere else. It has the same port if that
-/// is free.
+/// A listener on loopback, unless `api` is reached there: the tokens in the data folder are sent
+/// nowhere else. It has the same port if that is free.
 fn loopback_beside(api: SocketAddr) -> Result<Option<tokio::net::TcpListener>> {
     if api.ip().is_loopback() || api.ip().is_unspecified() {
         return Ok(None);
@@ -223,19 +266,39 @@ fn loopback_beside(api: SocketAddr) -> Result<Option<tokio::net::TcpListener>> {
     at(api.port()).or_else(|_| at(0)).map(Some)
 }
 
-/// The command of the runner beside a server that listens on `server`. Its server, folder and token override those of its file.
-fn runner_process(options: &RunnerOptions, data: &Path, mut server: SocketAddr, token_file: &Path) -> ChildProcess {
+/// The command of the runner beside a server that listens on `server`. Its server, folder and token
+/// override those of its file.
+fn runner_process(
+    options: &RunnerOptions,
+    data: &Path,
+    mut server: SocketAddr,
+    token_file: &Path,
+) -> ChildProcess {
     if server.ip().is_unspecified() {
-        server.set_ip(if server.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        server.set_ip(if server.is_ipv4() {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            Ipv6Addr::LOCALHOST.into()
+        });
     }
-    let mut arguments = vec!["runner".to_owned(), format!("--server={server}"), format!("--data={}", data.display())];
+    let mut arguments = vec![
+        "runner".to_owned(),
+        format!("--server={server}"),
+        format!("--data={}", data.display()),
+    ];
     arguments.push(format!("--token-file={}", token_file.display()));
     arguments.extend(options.config.as_ref().map(|file| format!("--config={}", file.display())));
     arguments.extend(options.json.then(|| "--json".to_owned()));
     arguments.extend(options.allow_unisolated.then(|| "--allow-unisolated".to_owned()));
     // After an upgrade the path of this program leads nowhere, or to another version.
     let program = PathBuf::from("/proc/self/exe");
-    ChildProcess { name: "runner".to_owned(), program, arguments, environment: Vec::new(), niceness: RUNNER_NICENESS }
+    ChildProcess {
+        name: "runner".to_owned(),
+        program,
+        arguments,
+        environment: Vec::new(),
+        niceness: RUNNER_NICENESS,
+    }
 }
 
 #[cfg(test)]
@@ -253,7 +316,12 @@ mod tests {
     #[test]
     fn runner_is_started_from_the_running_program_whatever_became_of_its_file() {
         let options = RunnerOptions { config: None, json: false, allow_unisolated: false };
-        let runner = runner_process(&options, Path::new("data"), "127.0.0.1:1".parse().unwrap(), Path::new("token"));
+        let runner = runner_process(
+            &options,
+            Path::new("data"),
+            "127.0.0.1:1".parse().unwrap(),
+            Path::new("token"),
+        );
         assert_eq!(runner.program, Path::new("/proc/self/exe"));
     }
 
@@ -279,14 +347,17 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn server_exits_when_its_disk_is_full() {
         let dir = tempfile::tempdir().unwrap();
-        if let Err(error) = mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=256m")) {
+        if let Err(error) =
+            mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=256m"))
+        {
             assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: mount: {error}");
             eprintln!("SKIPPED: a full disk cannot be tried without root: mount: {error}");
             return;
         }
         let disk = Disk(dir);
         let listen = "127.0.0.1:0".parse().unwrap();
-        let member = crate::roles::dev_servers::members(disk.0.path(), listen, 1).unwrap().remove(0);
+        let member =
+            crate::roles::dev_servers::members(disk.0.path(), listen, 1).unwrap().remove(0);
         let data = member.data.clone();
         crate::roles::founding::found(&member).await.unwrap();
         let options = Options {
@@ -308,18 +379,30 @@ mod tests {
         let server = tokio::spawn(run(options, CancellationToken::new()));
         let client = reqwest::Client::builder().timeout(WAIT_MAX).build().unwrap();
         let ended = tokio::time::timeout(WAIT_MAX, async {
-            let incompressible: String =
-                (0..6250_u32).map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex()).collect();
+            let incompressible: String = (0..6250_u32)
+                .map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex())
+                .collect();
             let mut filled = false;
             while !server.is_finished() {
-                let (Some(url), Ok(Some(token))) = (running_server::url(&data), tokens::read(&data.join("tokens/admin"))) else {
+                let (Some(url), Ok(Some(token))) =
+                    (running_server::url(&data), tokens::read(&data.join("tokens/admin")))
+                else {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     continue;
                 };
                 // Refused for its name, but kept in the log as all that is proposed.
                 let body = serde_json::json!({ "name": "shop", "default_branch": incompressible });
-                let sent = client.post(format!("{url}/v1/repositories")).bearer_auth(token).json(&body).send().await;
-                if !filled && sent.is_ok_and(|answer| answer.status() == reqwest::StatusCode::UNPROCESSABLE_ENTITY) {
+                let sent = client
+                    .post(format!("{url}/v1/repositories"))
+                    .bearer_auth(token)
+                    .json(&body)
+                    .send()
+                    .await;
+                if !filled
+                    && sent.is_ok_and(|answer| {
+                        answer.status() == reqwest::StatusCode::UNPROCESSABLE_ENTITY
+                    })
+                {
                     fill(disk.0.path());
                     filled = true;
                 }

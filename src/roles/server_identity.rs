@@ -1,4 +1,5 @@
-//! The certificate of a running server: shows it to other servers, judges theirs, and renews it from the CA in state.
+//! The certificate of a running server: shows it to other servers, judges theirs, and renews it
+//! from the CA in state.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -51,16 +52,32 @@ impl PeerAuthenticator {
     /// Knows servers only by the CA's signature until [`attach`](Self::attach).
     pub fn new(server: &ServerIdentity) -> Arc<Self> {
         let (servers, denials, is_renewed) = Default::default();
-        Arc::new(Self { server: server.clone(), configs: server.peer_configs(), servers, denials, is_renewed })
+        Arc::new(Self {
+            server: server.clone(),
+            configs: server.peer_configs(),
+            servers,
+            denials,
+            is_renewed,
+        })
     }
 
     /// Follows the members and the CA in the state of `node` until `stop`. Needs no leader.
-    pub async fn attach(self: &Arc<Self>, node: &Node, api_address: &str, stop: &CancellationToken) -> Result<()> {
-        let host = api_address.rsplit_once(':').map_or(api_address, |(host, _)| host).trim_matches(['[', ']']);
+    pub async fn attach(
+        self: &Arc<Self>,
+        node: &Node,
+        api_address: &str,
+        stop: &CancellationToken,
+    ) -> Result<()> {
+        let host = api_address
+            .rsplit_once(':')
+            .map_or(api_address, |(host, _)| host)
+            .trim_matches(['[', ']']);
         let hosts = [host, "localhost", "127.0.0.1", "::1"].map(str::to_owned);
         let denials = Arc::new(Denials::start(Arc::new(node.clone())));
         self.denials.get_or_init(|| Arc::downgrade(&denials));
-        self.refresh(node, &hosts).await.context("failed to renew the certificate of this server")?;
+        self.refresh(node, &hosts)
+            .await
+            .context("failed to renew the certificate of this server")?;
         let (this, node) = (Arc::clone(self), node.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
             let _recording = denials;
@@ -75,10 +92,14 @@ impl PeerAuthenticator {
         Ok(())
     }
 
-    /// Records the CA and this server's key where state lacks them: after it was founded, restored or recovered. Needs a leader then.
+    /// Records the CA and this server's key where state lacks them: after it was founded, restored
+    /// or recovered. Needs a leader then.
     pub async fn record(&self, node: &Node) -> Result<()> {
-        let propose = |action: IdentityAction| node.propose(Proposal::new(action, Principal::system("server")));
-        let (server, key, view) = (self.server.id, self.server.identity.public_key().hash, node.view());
+        let propose = |action: IdentityAction| {
+            node.propose(Proposal::new(action, Principal::system("server")))
+        };
+        let (server, key, view) =
+            (self.server.id, self.server.identity.public_key().hash, node.view());
         if Authority::read(&view)?.is_none()
             && let Some(first) = self.server.first_authority()?
         {
@@ -86,8 +107,11 @@ impl PeerAuthenticator {
                 .await
                 .context("failed to record the CA")?;
         }
-        if Servers::load(&view)?.members.get(&server).is_some_and(|member| member.key != Some(key)) {
-            propose(IdentityAction::SetServerKey { server, key }).await.context("failed to record the key of this server")?;
+        if Servers::load(&view)?.members.get(&server).is_some_and(|member| member.key != Some(key))
+        {
+            propose(IdentityAction::SetServerKey { server, key })
+                .await
+                .context("failed to record the key of this server")?;
         }
         Ok(())
     }
@@ -95,12 +119,18 @@ impl PeerAuthenticator {
     async fn refresh(&self, node: &Node, hosts: &[String]) -> Result<()> {
         let (view, identity) = (node.view(), &self.server.identity);
         self.servers.send_replace(Servers::load(&view)?);
-        let authority = Authority::read(&view)?.map_or_else(|| self.server.first_authority(), |recorded| Ok(Some(recorded)))?;
+        let authority = Authority::read(&view)?
+            .map_or_else(|| self.server.first_authority(), |recorded| Ok(Some(recorded)))?;
         // A server that catches up passes CAs that are older than its own.
-        let Some(authority) = authority.filter(|authority| authority.number >= identity.credentials().authority_number) else {
+        let Some(authority) = authority
+            .filter(|authority| authority.number >= identity.credentials().authority_number)
+        else {
             return Ok(());
         };
-        if self.is_renewed.load(Ordering::Relaxed) && authority.hash == identity.authority() && !identity.is_renewal_due() {
+        if self.is_renewed.load(Ordering::Relaxed)
+            && authority.hash == identity.authority()
+            && !identity.is_renewal_due()
+        {
             return Ok(());
         }
         let (server, hosts) = (self.server.clone(), hosts.to_vec());
@@ -110,9 +140,13 @@ impl PeerAuthenticator {
     }
 
     fn judge(&self, chain: &[CertificateDer<'static>]) -> Result<u64, PeerRefusal> {
-        let (claims, key) =
-            chain.first().and_then(|leaf| claims(leaf).zip(PublicKey::of(leaf).ok())).ok_or(PeerRefusal::Foreign)?;
-        peer::identify(&self.servers.borrow(), self.server.generation, &claims, key.hash, || self.server.is_signed(chain))
+        let (claims, key) = chain
+            .first()
+            .and_then(|leaf| claims(leaf).zip(PublicKey::of(leaf).ok()))
+            .ok_or(PeerRefusal::Foreign)?;
+        peer::identify(&self.servers.borrow(), self.server.generation, &claims, key.hash, || {
+            self.server.is_signed(chain)
+        })
     }
 }
 
@@ -129,7 +163,8 @@ impl Authenticator for PeerAuthenticator {
     fn identify(&self, chain: &[CertificateDer<'static>], address: IpAddr) -> Result<u64, String> {
         self.judge(chain).map_err(|refusal| {
             if let Some(denials) = self.denials.get().and_then(Weak::upgrade) {
-                let sender = anonymous().with_origin(Origin { token: None, address: address.to_canonical() });
+                let sender = anonymous()
+                    .with_origin(Origin { token: None, address: address.to_canonical() });
                 denials.record(sender, refusal.denial(), &format!("peer port: {refusal}"));
             }
             refusal.to_string()

@@ -1,4 +1,5 @@
-//! The mark on a data folder while a restore or recovery changes it: a crash leaves it, and no server starts there until the command was repeated.
+//! The mark on a data folder while a restore or recovery changes it: a crash leaves it, and no
+//! server starts there until the command was repeated.
 
 use std::{
     fs::{self, File},
@@ -34,7 +35,8 @@ impl Unfinished {
 
     /// Notes durably that the work begins.
     pub fn begin(self, data: &Path) -> Result<()> {
-        replace(&self.path(data), b"", Survives::PowerCuts).with_context(|| format!("failed to write in {}", data.display()))
+        replace(&self.path(data), b"", Survives::PowerCuts)
+            .with_context(|| format!("failed to write in {}", data.display()))
     }
 
     /// Notes durably that the work has ended, once all that it wrote is on disk.
@@ -46,7 +48,12 @@ impl Unfinished {
 
     /// Refuses a folder with this mark.
     pub fn check(self, data: &Path) -> Result<()> {
-        ensure!(!self.is_marked(data), "`swell {}` has not finished on {}; run it again", self.command(), data.display());
+        ensure!(
+            !self.is_marked(data),
+            "`swell {}` has not finished on {}; run it again",
+            self.command(),
+            data.display()
+        );
         Ok(())
     }
 

@@ -1,4 +1,5 @@
-//! A running server's care for its own membership: it says where it is, notices that it must go, and hands leadership over first.
+//! A running server's care for its own membership: it says where it is, notices that it must go,
+//! and hands leadership over first.
 
 use std::{convert::Infallible, future::ready, path::Path, time::Duration};
 
@@ -19,7 +20,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(8);
 
 /// The sender's peer address.
-const HELLO: Method<String, ()> = Method::new("servers/hello", Channel::Calls).timeout(CHECK_EVERY).bytes_max(512);
+const HELLO: Method<String, ()> =
+    Method::new("servers/hello", Channel::Calls).timeout(CHECK_EVERY).bytes_max(512);
 
 /// Runs until this server cannot go on, and says why.
 pub async fn run(member: &Member, data: &Path) -> anyhow::Error {
@@ -45,11 +47,16 @@ pub async fn run(member: &Member, data: &Path) -> anyhow::Error {
 async fn greet(member: &Member) -> Result<Infallible> {
     let (id, removed) = (member.id, PeerRefusal::Removed(member.id).to_string());
     loop {
-        let greetings: Vec<_> =
-            member.peers.others().into_iter().map(|other| member.peers.call(other, &HELLO, &member.info.peer_address)).collect();
+        let greetings: Vec<_> = member
+            .peers
+            .others()
+            .into_iter()
+            .map(|other| member.peers.call(other, &HELLO, &member.info.peer_address))
+            .collect();
         let answers = join_all(greetings).await;
-        let is_refused =
-            answers.iter().any(|answer| matches!(answer, Err(PeerError::Refused { reason, .. }) if *reason == removed));
+        let is_refused = answers.iter().any(
+            |answer| matches!(answer, Err(PeerError::Refused { reason, .. }) if *reason == removed),
+        );
         if is_refused || Servers::load(&member.node.view())?.is_removed(id) {
             let hint = "delete its data folder; with an empty one and `swell server --join TOKEN` it joins anew";
             return Err(misconfigured(anyhow!("server {id} was removed from its cluster; {hint}")));

@@ -1,4 +1,5 @@
-//! Compiles the filter of system calls that all containers share, which would otherwise take libseccomp 3 ms at each start.
+//! Compiles the filter of system calls that all containers share, which would otherwise take
+//! libseccomp 3 ms at each start.
 
 #[path = "src/syscalls.rs"]
 mod syscalls;
@@ -9,7 +10,8 @@ use libseccomp::ScmpArch;
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=src/syscalls.rs");
-    let target: ScmpArch = format!("SCMP_ARCH_{}", env::var("CARGO_CFG_TARGET_ARCH")?.to_uppercase()).parse()?;
+    let target: ScmpArch =
+        format!("SCMP_ARCH_{}", env::var("CARGO_CFG_TARGET_ARCH")?.to_uppercase()).parse()?;
     let mut filter = syscalls::empty_filter()?;
     if target != ScmpArch::native() {
         filter.add_arch(target)?.remove_arch(ScmpArch::Native)?;

@@ -1,4 +1,5 @@
-//! The wall between whoever writes swell.toml and the target, tried from the wrong side by services that run whatever they are told.
+//! The wall between whoever writes swell.toml and the target, tried from the wrong side by services
+//! that run whatever they are told.
 
 use std::{
     fs,
@@ -28,7 +29,8 @@ use Socket;
 print socket(S, AF_INET, SOCK_STREAM, $ARGV[1]) && bind(S, pack_sockaddr_in($ARGV[0], inet_aton('127.0.0.2'))) ? 'ok' : $!;
 "#;
 /// `call NUMBER ARGUMENT…`
-const CALL: &str = "#!/usr/bin/perl\nmy ($n, @a) = map { $_ + 0 } @ARGV; print syscall($n, @a) < 0 ? $! : 'ok';\n";
+const CALL: &str =
+    "#!/usr/bin/perl\nmy ($n, @a) = map { $_ + 0 } @ARGV; print syscall($n, @a) < 0 ? $! : 'ok';\n";
 const RIGHTS: &str = "grep -E '^(Cap...|NoNewPrivs|Seccomp):' /proc/self/status | cut -f2 | xargs";
 
 /// What [`RIGHTS`] prints for a confined process with these capabilities in all five sets.
@@ -37,7 +39,13 @@ fn rights(capabilities: u64) -> String {
 }
 
 /// A release whose service is [`SHELL`], with `more` settings.
-fn shell(server: &FakeServer, pipeline: &str, number: u64, ports: &[u16], more: Value) -> DesiredRelease {
+fn shell(
+    server: &FakeServer,
+    pipeline: &str,
+    number: u64,
+    ports: &[u16],
+    more: Value,
+) -> DesiredRelease {
     let pack = packed(&[("shell", SHELL), ("bind", BIND), ("call", CALL)]);
     server.keep(&pack);
     let mut settings = json!({
@@ -45,7 +53,10 @@ fn shell(server: &FakeServer, pipeline: &str, number: u64, ports: &[u16], more: 
         "env": { "PORT": "${port.http}", "DATA": "${data}" },
     });
     settings.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    let api = DesiredService { settings: service(settings), ports: [("http".parse().unwrap(), ports.to_vec())].into() };
+    let api = DesiredService {
+        settings: service(settings),
+        ports: [("http".parse().unwrap(), ports.to_vec())].into(),
+    };
     release(pipeline, number, &pack, &[("api", api)])
 }
 
@@ -67,16 +78,23 @@ fn assert_says(port: u16, line: &str, expected: &str) {
 /// Reason and hint with which release `number` of `shop` fails.
 async fn refusal(server: &FakeServer, number: u64) -> String {
     let is_it = |release: &swell_model::ids::ReleaseId| release.number == number;
-    let report = server
-        .until("shop", "refused", |report| report.progress == Progress::Failed && report.release.as_ref().is_some_and(is_it));
+    let report = server.until("shop", "refused", |report| {
+        report.progress == Progress::Failed && report.release.as_ref().is_some_and(is_it)
+    });
     let failure = report.await.failure.unwrap();
     format!("{}; {}", failure.reason, failure.hint)
 }
 
 fn has_port_rules() -> bool {
-    let has = swell_sandbox::isolation::probe().checks.iter().any(|check| check.name == "port rules" && check.ok);
+    let has = swell_sandbox::isolation::probe()
+        .checks
+        .iter()
+        .any(|check| check.name == "port rules" && check.ok);
     if !has {
-        assert!(std::env::var_os("CI").is_none(), "these tests need Landlock, and in CI nothing is skipped");
+        assert!(
+            std::env::var_os("CI").is_none(),
+            "these tests need Landlock, and in CI nothing is skipped"
+        );
         eprintln!("SKIPPED: keeping services to their ports needs Landlock");
     }
     has
@@ -92,14 +110,19 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     let (ports, evil) = (free_ports(), free_port());
     let _inherited = nix::unistd::dup(fs::File::open("/").unwrap()).unwrap();
     let data = json!({ "data": ["state"] });
-    server.want(&target.name, &[shell(&server, "shop", 1, &ports, data.clone()), shell(&server, "evil", 1, &[evil], data)]);
+    server.want(
+        &target.name,
+        &[
+            shell(&server, "shop", 1, &ports, data.clone()),
+            shell(&server, "evil", 1, &[evil], data),
+        ],
+    );
     target.start();
     server.until_healthy("shop", 1).await;
     server.until_healthy("evil", 1).await;
     let (shop, pid) = (ports[0], target.running("shop").pop_first().unwrap().1);
     // The victim is as careless as it can be.
-    let careless =
-        "chmod 777 $DATA/state; for d in $DATA/state /tmp /var/tmp /dev/shm; do echo x > $d/secret; done; ipcmk -M 77 -p 666";
+    let careless = "chmod 777 $DATA/state; for d in $DATA/state /tmp /var/tmp /dev/shm; do echo x > $d/secret; done; ipcmk -M 77 -p 666";
     assert!(run(shop, careless).starts_with("Shared memory id"));
 
     assert_ne!(run(evil, "id -u"), run(shop, "id -u"));
@@ -107,10 +130,20 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
     assert_eq!(run(evil, RIGHTS), rights(0));
     assert_eq!(run(evil, "ls /proc/self/fd | xargs"), "0 1 2 3", "no descriptor leads out");
     let agent = target.data_dir.display();
-    let of_agent =
-        ["desired", "pipelines/shop", "pipelines/evil/instances", "../agent.toml"].map(|path| format!("{agent}/{path}"));
-    let others = ["$DATA/../shop", "/tmp/secret", "/var/tmp/secret", "/dev/shm/secret", "/root", "/var/log", "/proc/1"];
-    for path in of_agent.into_iter().chain(others.map(str::to_owned)).chain([format!("/proc/{pid}")]) {
+    let of_agent = ["desired", "pipelines/shop", "pipelines/evil/instances", "../agent.toml"]
+        .map(|path| format!("{agent}/{path}"));
+    let others = [
+        "$DATA/../shop",
+        "/tmp/secret",
+        "/var/tmp/secret",
+        "/dev/shm/secret",
+        "/root",
+        "/var/log",
+        "/proc/1",
+    ];
+    for path in
+        of_agent.into_iter().chain(others.map(str::to_owned)).chain([format!("/proc/{pid}")])
+    {
         assert_says(evil, &format!("ls {path}"), "No such file");
     }
     assert!(!run(evil, "ipcs -m").contains("666"));
@@ -119,13 +152,21 @@ async fn service_cannot_read_signal_trace_or_bind_the_ports_of_another_pipeline(
         assert_says(evil, &format!("touch {folder}/planted"), "Read-only file system");
     }
     assert_says(evil, &format!("kill -9 {pid}"), "not permitted");
-    assert_says(evil, &format!("./call {} {} {pid} 0 0", nix::libc::SYS_ptrace, nix::libc::PTRACE_SEIZE), "not permitted");
+    assert_says(
+        evil,
+        &format!("./call {} {} {pid} 0 0", nix::libc::SYS_ptrace, nix::libc::PTRACE_SEIZE),
+        "not permitted",
+    );
     assert_says(evil, "unshare --user true", "not permitted");
     if has_port_rules() {
         // The port that it has, at another address, and the one that its next release will have.
         for port in ports {
             assert_eq!(run(evil, &format!("./bind {port} 0")), "Permission denied");
-            assert_eq!(run(evil, &format!("./bind {port} 262")), "Protocol not supported", "Multipath TCP");
+            assert_eq!(
+                run(evil, &format!("./bind {port} 262")),
+                "Protocol not supported",
+                "Multipath TCP"
+            );
         }
         assert_eq!(run(evil, "./bind $PORT 0; ./bind 0 0"), "okok");
     }
@@ -146,7 +187,8 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
     target.start();
     server.until_healthy("shop", 1).await;
     let before = target.running("shop");
-    let (root, next_release) = (target.data_dir.parent().unwrap(), target.data_dir.join("pipelines/blog/releases/0a"));
+    let (root, next_release) =
+        (target.data_dir.parent().unwrap(), target.data_dir.join("pipelines/blog/releases/0a"));
     let drop_in = root.join("etc/systemd/system/cron.service.d");
     let attacks = [
         (json!({ "user": "root" }), "`users = [\"root\"]` under `[policy.grant.\"shop\"]`"),
@@ -164,13 +206,21 @@ async fn release_that_asks_for_more_than_the_policy_is_refused_and_the_old_one_s
         more["start"] = json!("in-place");
         server.want(&target.name, &[shell(&server, "shop", number, &ports, more)]);
         let said = refusal(&server, number).await;
-        assert!(said.contains("policy refuses service api of shop") && said.contains(expected), "{said}");
+        assert!(
+            said.contains("policy refuses service api of shop") && said.contains(expected),
+            "{said}"
+        );
     }
     assert_eq!(run(ports[0], &format!("ln -s {} $DATA/state/out", root.display())), "");
-    server.want(&target.name, &[shell(&server, "shop", 20, &ports, json!({ "data": ["state/out/etc"] }))]);
+    server.want(
+        &target.name,
+        &[shell(&server, "shop", 20, &ports, json!({ "data": ["state/out/etc"] }))],
+    );
     let said = refusal(&server, 20).await;
     assert!(said.contains("`out` on the way there is a link"), "{said}");
-    assert!(!root.join("etc").exists() && !next_release.exists() && !target.data_of("blog").exists());
+    assert!(
+        !root.join("etc").exists() && !next_release.exists() && !target.data_of("blog").exists()
+    );
     assert_eq!(target.running("shop"), before);
     target.stop();
 }
@@ -202,30 +252,47 @@ async fn service_that_is_granted_more_has_exactly_that() {
     );
     let mut target = Target::in_folder(root, "data", &[&server], &policy);
     let asked = json!({ "user": "nobody", "ports": { "http": shop }, "data": [format!("{folder}/srv/db")] });
-    let all =
-        [("shop", shop, asked), ("plain", plain, json!({ "data": ["state"] })), ("admin", admin, json!({ "user": "root" }))];
-    server.want(&target.name, &all.map(|(name, port, more)| shell(&server, name, 1, &[port], more)));
+    let all = [
+        ("shop", shop, asked),
+        ("plain", plain, json!({ "data": ["state"] })),
+        ("admin", admin, json!({ "user": "root" })),
+    ];
+    server
+        .want(&target.name, &all.map(|(name, port, more)| shell(&server, name, 1, &[port], more)));
     target.start();
     for pipeline in ["shop", "plain", "admin"] {
         server.until_healthy(pipeline, 1).await;
     }
     assert_eq!(run(shop, "id -un; id -G"), "nobody\n65534 1");
     assert_eq!([shop, plain, admin].map(|port| run(port, RIGHTS)), [1 << 10, 0, 0].map(rights));
-    assert_eq!(run(shop, &format!("cd {folder}; cat note agent.toml; ls services; touch srv/db/written")), "shared");
+    assert_eq!(
+        run(shop, &format!("cd {folder}; cat note agent.toml; ls services; touch srv/db/written")),
+        "shared"
+    );
     assert_eq!(run(shop, &format!("ls {folder}/data/pipelines")), "shop");
     assert_eq!(fs::metadata(format!("{folder}/srv/db/written")).unwrap().uid(), 65_534);
     assert_says(shop, &format!("touch {folder}/planted"), "Read-only file system");
     assert_says(plain, &format!("cat {folder}/note"), "No such file");
-    for (call, granted) in
-        [(format!("{} 0", nix::libc::SYS_chroot), "Bad address"), (format!("{} 262144", nix::libc::SYS_personality), "ok")]
-    {
-        assert_eq!([shop, plain].map(|port| run(port, &format!("./call {call}"))), [granted, "Function not implemented"]);
+    for (call, granted) in [
+        (format!("{} 0", nix::libc::SYS_chroot), "Bad address"),
+        (format!("{} 262144", nix::libc::SYS_personality), "ok"),
+    ] {
+        assert_eq!(
+            [shop, plain].map(|port| run(port, &format!("./call {call}"))),
+            [granted, "Function not implemented"]
+        );
     }
     assert_says(shop, &format!("./call {} 0 0 0", nix::libc::SYS_bpf), "Function not implemented");
     if has_port_rules() {
         assert_eq!(run(shop, &format!("./bind {undeclared} 0")), "Permission denied");
     }
-    assert_eq!(run(admin, "id -u; find /etc /proc/sys/kernel /sys/fs/cgroup -maxdepth 2 -type f -writable 2>/dev/null"), "0");
+    assert_eq!(
+        run(
+            admin,
+            "id -u; find /etc /proc/sys/kernel /sys/fs/cgroup -maxdepth 2 -type f -writable 2>/dev/null"
+        ),
+        "0"
+    );
     assert_says(plain, "perl -e '$x = 1 x (shift() << 20)' 200; echo $?", "137");
     target.stop();
 }
@@ -238,7 +305,9 @@ async fn probe_runs_within_the_bounds_of_its_instance_and_ends_with_it() {
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let port = free_port();
-    let bounds = format!("id; cat /proc/self/cgroup; readlink /proc/self/ns/mnt /proc/self/ns/ipc; {RIGHTS}");
+    let bounds = format!(
+        "id; cat /proc/self/cgroup; readlink /proc/self/ns/mnt /proc/self/ns/ipc; {RIGHTS}"
+    );
     let probe = format!(
         "test -e /tmp/seen || {{ setsid -w sh -c 'sleep 600 &'; ./bind 0 0 > /tmp/bound; ({bounds}) > /tmp/new; mv /tmp/new /tmp/seen; }}; \
          grep -qsx shell /proc/*/comm && echo > /dev/tcp/127.0.0.1/${{port.http}}"
@@ -254,8 +323,10 @@ async fn probe_runs_within_the_bounds_of_its_instance_and_ends_with_it() {
     run(port, "rm /tmp/seen");
     target.start();
     eventually("it is probed again", || run(port, "cat /tmp/seen") == run(port, &bounds)).await;
-    let is_daemon =
-        |trace: &String| fs::read(format!("{}/comm", trace.replace("process ", "/proc/"))).is_ok_and(|name| name == b"sleep\n");
+    let is_daemon = |trace: &String| {
+        fs::read(format!("{}/comm", trace.replace("process ", "/proc/")))
+            .is_ok_and(|name| name == b"sleep\n")
+    };
     eventually("a probe has left a daemon", || target.traces().iter().any(is_daemon)).await;
     server.want(&target.name, &[]);
     server.until_progress("shop", Progress::Stopped).await;
@@ -271,7 +342,10 @@ async fn pipeline_that_leaves_keeps_only_its_data_and_finds_it_again() {
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let [shop, blog] = free_ports();
-    let both = [shell(&server, "shop", 1, &[shop], json!({ "data": ["state"] })), shell(&server, "blog", 1, &[blog], json!({}))];
+    let both = [
+        shell(&server, "shop", 1, &[shop], json!({ "data": ["state"] })),
+        shell(&server, "blog", 1, &[blog], json!({})),
+    ];
     target.start();
     for visit in 1..=3 {
         server.want(&target.name, &both);
@@ -282,10 +356,19 @@ async fn pipeline_that_leaves_keeps_only_its_data_and_finds_it_again() {
         server.until_progress("shop", Progress::Stopped).await;
         server.until_progress("blog", Progress::Stopped).await;
         assert_eq!(target.traces(), [] as [&str; 0]);
-        assert_eq!(["pipelines", "current"].map(|folder| names(&target.data_dir.join(folder)).len()), [0, 0]);
-        assert_eq!(names(&target.data_dir.with_file_name("ids")), [id.clone(), format!("{id}.data")].into());
+        assert_eq!(
+            ["pipelines", "current"].map(|folder| names(&target.data_dir.join(folder)).len()),
+            [0, 0]
+        );
+        assert_eq!(
+            names(&target.data_dir.with_file_name("ids")),
+            [id.clone(), format!("{id}.data")].into()
+        );
         assert!(!target.data_of("blog").exists());
-        assert_eq!(fs::read_to_string(target.data_of("shop").join("state/visits")).unwrap(), format!("{id}\n").repeat(visit));
+        assert_eq!(
+            fs::read_to_string(target.data_of("shop").join("state/visits")).unwrap(),
+            format!("{id}\n").repeat(visit)
+        );
         if visit == 2 {
             target.kill();
             target.start();
@@ -306,8 +389,12 @@ async fn auto_port_passes_over_a_taken_one_and_follows_a_new_lease() {
     target.start();
     for (number, ports) in (1..).zip([leased, leased, moved]) {
         server.want(&target.name, &[shell(&server, "shop", number, &ports, json!({}))]);
-        let port = *server.until_healthy("shop", number).await.instances[0].ports.values().next().unwrap();
-        assert!(if ports == moved { port == moved[0] } else { target_ports().contains(&port) }, "{port}");
+        let port =
+            *server.until_healthy("shop", number).await.instances[0].ports.values().next().unwrap();
+        assert!(
+            if ports == moved { port == moved[0] } else { target_ports().contains(&port) },
+            "{port}"
+        );
         assert_eq!(run(port, "echo $SWELL_RELEASE"), format!("shop@{number}"));
     }
     assert!(server.history("shop").iter().all(|report| report.failure.is_none()));

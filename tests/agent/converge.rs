@@ -20,7 +20,8 @@ async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_by
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
-    let packs = [1, 2].map(|version: u64| packed(&[("bin/web", WEB), ("version", &version.to_string())]));
+    let packs =
+        [1, 2].map(|version: u64| packed(&[("bin/web", WEB), ("version", &version.to_string())]));
     packs.iter().for_each(|pack| server.keep(pack));
     let releases = [1, 2].map(|version| {
         let mut api = web(version, "", &ports);
@@ -47,7 +48,11 @@ async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_by
         while !stopped.is_cancelled() {
             let last = asking.history("shop").pop().unwrap();
             assert!(last.serving, "{last:#?}");
-            let serving = last.instances.iter().find(|instance| instance.state == InstanceState::Serving).unwrap();
+            let serving = last
+                .instances
+                .iter()
+                .find(|instance| instance.state == InstanceState::Serving)
+                .unwrap();
             let answer = get(*serving.ports.values().next().unwrap());
             answers.push(answer.unwrap_or_else(|| panic!("no answer from {serving:?}")));
         }
@@ -62,9 +67,18 @@ async fn a_release_is_replaced_beside_without_a_gap_and_back_without_moving_a_by
     server.until_healthy("shop", 1).await;
     stop.cancel();
     let answers = asked.await.unwrap();
-    assert!(answers.iter().any(|answer| answer == "1") && answers.iter().any(|answer| answer == "2"), "{}", answers.len());
+    assert!(
+        answers.iter().any(|answer| answer == "1") && answers.iter().any(|answer| answer == "2"),
+        "{}",
+        answers.len()
+    );
     assert_eq!(server.sent_bytes(), sent, "going back moved bytes");
-    assert!(server.history("shop").iter().any(|report| report.instances.iter().any(|one| one.state == InstanceState::Draining)));
+    assert!(
+        server
+            .history("shop")
+            .iter()
+            .any(|report| report.instances.iter().any(|one| one.state == InstanceState::Draining))
+    );
 
     server.want(&target.name, &[]);
     let report = server.until_progress("shop", Progress::Stopped).await;
@@ -97,7 +111,12 @@ async fn a_release_that_fails_leaves_the_old_one_and_its_evidence() {
     assert!(failure.output.contains("cannot find the database"), "{failure:#?}");
     // It is tried again while it is wanted, and the old one goes on.
     eventually("it is tried again", || {
-        server.history("shop").iter().filter(|report| report.instances.iter().any(|one| one.release.number == 2)).count() >= 2
+        server
+            .history("shop")
+            .iter()
+            .filter(|report| report.instances.iter().any(|one| one.release.number == 2))
+            .count()
+            >= 2
     })
     .await;
     assert_eq!(get(ports[0]).as_deref(), Some("1"));
@@ -109,7 +128,8 @@ async fn a_release_that_fails_leaves_the_old_one_and_its_evidence() {
     server.want(&target.name, &[release("shop", 4, &pack, &[("api", sick)])]);
     let report = server
         .until("shop", "failed with release 4", |report| {
-            report.progress == Progress::Failed && report.release.as_ref().is_some_and(|release| release.number == 4)
+            report.progress == Progress::Failed
+                && report.release.as_ref().is_some_and(|release| release.number == 4)
         })
         .await;
     let failure = report.failure.unwrap();
@@ -134,7 +154,8 @@ async fn much_output_of_a_failure_is_kept_beside() {
     let script = "#!/bin/sh\ni=0; while [ $i -lt 3000 ]; do echo line $i of a long story; i=$((i+1)); done; echo $$; exit 7\n";
     let pack = packed(&[("bin/talk", script)]);
     server.keep(&pack);
-    let talk = DesiredService { settings: service(json!({ "command": ["bin/talk"] })), ports: [].into() };
+    let talk =
+        DesiredService { settings: service(json!({ "command": ["bin/talk"] })), ports: [].into() };
     server.want(&target.name, &[release("shop", 1, &pack, &[("talk", talk)])]);
     target.start();
     let report = server
@@ -149,11 +170,13 @@ async fn much_output_of_a_failure_is_kept_beside() {
     // The failure may be that of a later run already, which ends with another process id.
     let story = |output: &str| output.trim_end().rsplit_once('\n').unwrap().0.to_owned();
     assert!(story(str::from_utf8(&kept).unwrap()).ends_with(&story(&failure.output)));
-    // It fails on and on, in ever other words; what the store was given is enough for now, and still named.
+    // It fails on and on, in ever other words; what the store was given is enough for now, and
+    // still named.
     let runs = |server: &FakeServer| {
         let failures = server.history("shop").into_iter().filter_map(|report| report.failure);
         let kept = failures.skip_while(|failure| failure.output_blob.is_none());
-        kept.map(|failure| (failure.output, failure.output_blob)).collect::<std::collections::BTreeSet<_>>()
+        kept.map(|failure| (failure.output, failure.output_blob))
+            .collect::<std::collections::BTreeSet<_>>()
     };
     eventually("it failed four times more", || runs(&server).len() >= 5).await;
     assert!(runs(&server).iter().all(|(_, blob)| *blob == failure.output_blob));
@@ -176,12 +199,15 @@ async fn an_instance_that_dies_is_started_again_also_with_no_server() {
     server.until_healthy("shop", 1).await;
     let kill = |target: &Target| {
         let (_, pid) = target.running("shop").pop_first().unwrap();
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL)
+            .unwrap();
         pid
     };
     kill(&target);
     let report = server
-        .until("shop", "started again", |report| report.progress == Progress::Healthy && report.instances[0].restarts == 1)
+        .until("shop", "started again", |report| {
+            report.progress == Progress::Healthy && report.instances[0].restarts == 1
+        })
         .await;
     assert!(report.failure.unwrap().exit.unwrap().starts_with("signal 9"));
     let told = server.history("shop");
@@ -237,7 +263,8 @@ async fn in_place_stops_the_old_one_first() {
     assert!(!report.serving);
     server
         .until("shop", "restarted while failed", |report| {
-            report.progress == Progress::Failed && report.instances.iter().any(|instance| instance.restarts >= 2)
+            report.progress == Progress::Failed
+                && report.instances.iter().any(|instance| instance.restarts >= 2)
         })
         .await;
     server.want(&target.name, &[in_place(2, "")]);
@@ -297,7 +324,9 @@ async fn services_with_each_kind_of_probe_and_two_pipelines_side_by_side() {
         "limits": { "memory": "256MiB", "cpu": 1.0, "pids": 50, "nofile": 512 },
     }));
     let worker = DesiredService { settings: worker, ports: [].into() };
-    let shop = |number| release("shop", number, &pack, &[("api", tcp.clone()), ("worker", worker.clone())]);
+    let shop = |number| {
+        release("shop", number, &pack, &[("api", tcp.clone()), ("worker", worker.clone())])
+    };
     let blog = release("blog", 7, &other, &[("api", web(7, "", &more))]);
     server.want(&target.name, &[shop(1), blog.clone()]);
     target.start();
@@ -335,7 +364,12 @@ async fn a_port_that_a_stranger_has_is_told_with_its_name() {
     server.want(&target.name, &[release("shop", 1, &pack, &[("api", web(1, "", &[port]))])]);
     target.start();
     let failure = server.until_progress("shop", Progress::Failed).await.failure.unwrap();
-    assert!(failure.reason.contains(&format!("port {port} (http) of service api is in use by another program")), "{failure:#?}");
+    assert!(
+        failure
+            .reason
+            .contains(&format!("port {port} (http) of service api is in use by another program")),
+        "{failure:#?}"
+    );
     assert!(failure.reason.contains(&format!("pid {}", std::process::id())), "{failure:#?}");
     assert!(failure.hint.contains("stop that program"));
     drop(stranger);
@@ -362,12 +396,18 @@ async fn a_disk_that_is_too_small_is_told_with_figures() {
     fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let disk = root.path().join("disk");
     fs::create_dir(&disk).unwrap();
-    let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=2m,mode=755", "tmpfs"]).arg(&disk).status().unwrap();
+    let mounted = Command::new("mount")
+        .args(["-t", "tmpfs", "-o", "size=2m,mode=755", "tmpfs"])
+        .arg(&disk)
+        .status()
+        .unwrap();
     assert!(mounted.success());
     let mount = Mount(disk);
     let mut target = Target::in_folder(root, "disk", &[&server], "reserve = \"1MiB\"");
     let ports = free_ports();
-    let noise: String = (0..400_000_u32).map(|i| char::from(b'a' + (i.wrapping_mul(2_654_435_761) >> 27) as u8 % 26)).collect();
+    let noise: String = (0..400_000_u32)
+        .map(|i| char::from(b'a' + (i.wrapping_mul(2_654_435_761) >> 27) as u8 % 26))
+        .collect();
     let pack = packed(&[("bin/web", WEB), ("noise", &format!("{noise}{noise}{noise}"))]);
     let small = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
@@ -378,7 +418,11 @@ async fn a_disk_that_is_too_small_is_told_with_figures() {
     server.want(&target.name, &[release("shop", 2, &pack, &[("api", web(2, "", &ports))])]);
     let report = server.until_progress("shop", Progress::Failed).await;
     let failure = report.failure.unwrap();
-    assert!(failure.reason.contains("the release needs 1.") && failure.reason.contains("beyond its reserve"), "{failure:#?}");
+    assert!(
+        failure.reason.contains("the release needs 1.")
+            && failure.reason.contains("beyond its reserve"),
+        "{failure:#?}"
+    );
     assert!(failure.hint.contains("free some space"), "{failure:#?}");
     assert!(report.serving);
     server.want(&target.name, &[]);
@@ -398,7 +442,11 @@ async fn rollback_succeeds_on_a_disk_that_is_entirely_full() {
     fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let disk = root.path().join("disk");
     fs::create_dir(&disk).unwrap();
-    let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=8m,mode=755", "tmpfs"]).arg(&disk).status().unwrap();
+    let mounted = Command::new("mount")
+        .args(["-t", "tmpfs", "-o", "size=8m,mode=755", "tmpfs"])
+        .arg(&disk)
+        .status()
+        .unwrap();
     assert!(mounted.success());
     let mount = Mount(disk);
     let mut target = Target::in_folder(root, "disk", &[&server], "");
@@ -411,7 +459,10 @@ async fn rollback_succeeds_on_a_disk_that_is_entirely_full() {
         server.want(&target.name, &[shop(version)]);
         server.until_healthy("shop", version).await;
     }
-    eventually("one shim is left", || names(&target.data_dir.join("pipelines/shop/instances")).len() == 1).await;
+    eventually("one shim is left", || {
+        names(&target.data_dir.join("pipelines/shop/instances")).len() == 1
+    })
+    .await;
     let filled = fs::write(mount.0.join("filler"), vec![1_u8; 8 << 20]);
     assert_eq!(filled.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
     server.want(&target.name, &[shop(1)]);
@@ -441,10 +492,14 @@ async fn step_that_keeps_failing_is_reported_until_it_succeeds() {
     let obstacle = target.data_dir.join("pipelines/shop/journal.tmp");
     fs::create_dir(&obstacle).unwrap();
     server.want(&target.name, &[shop(2)]);
-    let report = server.until("shop", "reported with a failure", |report| report.failure.is_some()).await;
+    let report =
+        server.until("shop", "reported with a failure", |report| report.failure.is_some()).await;
     assert_eq!((report.progress, report.serving), (Progress::Starting, true));
     let failure = report.failure.unwrap();
-    assert!(failure.reason.contains("failed to write") && failure.reason.contains("journal"), "{failure:#?}");
+    assert!(
+        failure.reason.contains("failed to write") && failure.reason.contains("journal"),
+        "{failure:#?}"
+    );
     fs::remove_dir(&obstacle).unwrap();
     assert_eq!(server.until_healthy("shop", 2).await.failure, None);
     target.stop();
@@ -458,12 +513,21 @@ async fn the_last_three_releases_stay_on_the_disk() {
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
-    let packs: Vec<Packed> = (1..=5_u64).map(|version| packed(&[("bin/web", WEB), ("version", &version.to_string())])).collect();
+    let packs: Vec<Packed> = (1..=5_u64)
+        .map(|version| packed(&[("bin/web", WEB), ("version", &version.to_string())]))
+        .collect();
     packs.iter().for_each(|pack| server.keep(pack));
     target.start();
     for version in 1..=5 {
-        server
-            .want(&target.name, &[release("shop", version, &packs[version as usize - 1], &[("api", web(version, "", &ports))])]);
+        server.want(
+            &target.name,
+            &[release(
+                "shop",
+                version,
+                &packs[version as usize - 1],
+                &[("api", web(version, "", &ports))],
+            )],
+        );
         server.until_healthy("shop", version).await;
     }
     let hex = |pack: &Packed| Digest::hex(&pack.manifest.digest);
@@ -471,7 +535,8 @@ async fn the_last_three_releases_stay_on_the_disk() {
     eventually("three are left", || target.releases("shop") == expected).await;
     let archives = target.data_dir.join("archives");
     eventually("archives are gone", || names(&archives).is_empty()).await;
-    // What is left of a release that never came goes with the next one, and with the pipeline everything goes.
+    // What is left of a release that never came goes with the next one, and with the pipeline
+    // everything goes.
     let left = archives.join(Digest::of(b"never came").hex());
     fs::write(&left, "x").unwrap();
     server.want(&target.name, &[release("shop", 6, &packs[0], &[("api", web(6, "", &ports))])]);

@@ -1,4 +1,5 @@
-//! The agent dies at each of its crash points, as in a power cut, and the next one goes on to the same end.
+//! The agent dies at each of its crash points, as in a power cut, and the next one goes on to the
+//! same end.
 
 use serde_json::json;
 use swell_model::{
@@ -14,10 +15,17 @@ async fn dies_at(point: &str) {
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
     let ports = free_ports();
-    let packs = [1, 2].map(|version: u64| packed(&[("bin/web", WEB), ("version", &version.to_string())]));
+    let packs =
+        [1, 2].map(|version: u64| packed(&[("bin/web", WEB), ("version", &version.to_string())]));
     packs.iter().for_each(|pack| server.keep(pack));
-    let release =
-        |version: u64, mode: &str| release("shop", version, &packs[version as usize - 1], &[("api", web(version, mode, &ports))]);
+    let release = |version: u64, mode: &str| {
+        release(
+            "shop",
+            version,
+            &packs[version as usize - 1],
+            &[("api", web(version, mode, &ports))],
+        )
+    };
     server.want(&target.name, &[release(1, "")]);
     target.start();
     server.until_healthy("shop", 1).await;
@@ -127,7 +135,8 @@ async fn dies_while_stopping(point: &str) {
     target.start();
     server.until_progress("shop", Progress::Stopped).await;
     assert_eq!(target.traces(), [] as [&str; 0]);
-    eventually("the pipeline is forgotten", || names(&target.data_dir.join("stopped")).is_empty()).await;
+    eventually("the pipeline is forgotten", || names(&target.data_dir.join("stopped")).is_empty())
+        .await;
     target.stop();
 }
 
@@ -146,12 +155,17 @@ async fn release_does_not_fail_because_the_shim_of_its_instance_died() {
     for (version, point) in (1..).zip(["shim::before_pid", "shim::after_start"]) {
         let point_file = armed.path().join(point);
         std::fs::write(&point_file, "").unwrap();
-        server.want(&target.name, &[release("shop", version, &pack, &[("api", web(version, "", &ports))])]);
+        server.want(
+            &target.name,
+            &[release("shop", version, &pack, &[("api", web(version, "", &ports))])],
+        );
         server.until_healthy("shop", version).await;
         assert!(!point_file.exists(), "{point} was not passed");
     }
     let told = server.history("shop");
-    let failed = told.iter().find(|report| matches!(report.progress, Progress::Failed | Progress::Unhealthy));
+    let failed = told
+        .iter()
+        .find(|report| matches!(report.progress, Progress::Failed | Progress::Unhealthy));
     assert!(failed.is_none(), "{failed:#?}");
     target.stop();
 }
@@ -172,7 +186,8 @@ async fn new_instance_without_a_probe_is_proven_by_the_next_agent() {
     target.wait();
     target.start();
     server.until_healthy("shop", 1).await;
-    let failed = server.history("shop").into_iter().find(|report| report.progress == Progress::Failed);
+    let failed =
+        server.history("shop").into_iter().find(|report| report.progress == Progress::Failed);
     assert!(failed.is_none(), "{failed:#?}");
     target.stop();
 }
@@ -186,13 +201,19 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
     let mut target = Target::new(&[&server]);
     let (kept, armed) = (target.data_of("shop").join("kept"), tempfile::tempdir().unwrap());
     // It dies once, and from then on it is starting.
-    let work = "#!/bin/sh\ntest -e \"$KEPT/tried\" && exec sleep 1000\necho > \"$KEPT/tried\"; exit 3\n";
+    let work =
+        "#!/bin/sh\ntest -e \"$KEPT/tried\" && exec sleep 1000\necho > \"$KEPT/tried\"; exit 3\n";
     let pack = packed(&[("bin/work", work), ("bin/probe", "#!/bin/sh\nexit 1\n")]);
     server.keep(&pack);
     let settings = service(json!({
         "command": ["bin/work"], "health": { "command": ["bin/probe"], "start_timeout": "10m" }, "env": { "KEPT": kept }, "data": [kept],
     }));
-    let shop = release("shop", 1, &pack, &[("worker", DesiredService { settings, ports: Default::default() })]);
+    let shop = release(
+        "shop",
+        1,
+        &pack,
+        &[("worker", DesiredService { settings, ports: Default::default() })],
+    );
     let [first, second] = [1, 2].map(|number| AssignedBy::Change(RolloutId(number)));
     server.assign_by(&target.name, &shop, first);
     target.start_with(&[("SWELL_CRASH_DIR", armed.path().to_str().unwrap())]);
@@ -206,7 +227,9 @@ async fn failure_in_one_rollout_does_not_answer_the_next_after_a_restart() {
     server.assign_by(&target.name, &shop, second);
     target.wait();
     target.start();
-    let report = server.until("shop", "answering the second rollout", |report| report.assigned_by == Some(second)).await;
+    let report = server
+        .until("shop", "answering the second rollout", |report| report.assigned_by == Some(second))
+        .await;
     assert_eq!((report.progress, report.failure), (Progress::Starting, None));
     target.stop();
 }
@@ -230,7 +253,8 @@ async fn instance_with_a_damaged_exit_record_is_started_again() {
     target.start();
     server
         .until("shop", "healthy after a restart", |report| {
-            report.progress == Progress::Healthy && report.instances.iter().any(|instance| instance.restarts == 1)
+            report.progress == Progress::Healthy
+                && report.instances.iter().any(|instance| instance.restarts == 1)
         })
         .await;
     target.stop();

@@ -1,4 +1,5 @@
-//! The agent from outside: real instances under real shims, with a server that is made up. Needs root, and says so where it is not.
+//! The agent from outside: real instances under real shims, with a server that is made up. Needs
+//! root, and says so where it is not.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 

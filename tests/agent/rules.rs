@@ -21,7 +21,8 @@ async fn an_older_generation_is_refused_also_after_a_restart() {
     let ports = free_ports();
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
-    let releases = [1, 2].map(|version| release("shop", version, &pack, &[("api", web(version, "", &ports))]));
+    let releases =
+        [1, 2].map(|version| release("shop", version, &pack, &[("api", web(version, "", &ports))]));
     server.want_at(&target.name, &releases[1..], 20);
     target.start();
     server.until_healthy("shop", 2).await;
@@ -29,7 +30,9 @@ async fn an_older_generation_is_refused_also_after_a_restart() {
     target.stop();
     target.start();
     eventually("it was offered the older one again", || server.followed().len() == 2).await;
-    assert!(server.followed().iter().all(|generation| generation.index == 0 || generation.index == 20));
+    assert!(
+        server.followed().iter().all(|generation| generation.index == 0 || generation.index == 20)
+    );
     server.until_healthy("shop", 2).await;
     server.want_at(&target.name, &releases[..1], 21);
     server.until_healthy("shop", 1).await;
@@ -96,7 +99,10 @@ async fn an_instance_that_hangs_when_the_agent_comes_back_is_never_told_to_serve
     target.start();
     server.until_progress("shop", Progress::Unhealthy).await;
     let since: Vec<_> = server.history("shop").split_off(told);
-    assert!(since.iter().all(|report| report.progress == Progress::Unhealthy && !report.serving), "{since:#?}");
+    assert!(
+        since.iter().all(|report| report.progress == Progress::Unhealthy && !report.serving),
+        "{since:#?}"
+    );
     fs::remove_file(&sick).unwrap();
     server.until_healthy("shop", 1).await;
     target.stop();
@@ -139,15 +145,21 @@ async fn a_process_that_cannot_be_cleared_away_keeps_nothing_else_waiting() {
     server.until_healthy("shop", 1).await;
     // As where a process hangs in the kernel: what is left of `web` cannot be removed.
     let instances = target.data_dir.join("pipelines/shop/instances");
-    let stuck = instances.join(names(&instances).into_iter().find(|name| name.starts_with("web-")).unwrap());
+    let stuck = instances
+        .join(names(&instances).into_iter().find(|name| name.starts_with("web-")).unwrap());
     let broken = Broken::of(stuck.join("spec.json"));
     server.want(&target.name, &[shop(2)]);
     server.until_healthy("shop", 2).await;
     eventually("it cannot be cleared", || target.log().contains("step failed")).await;
     // Others still die and are started again, and a release that is wanted comes.
-    let (_, pid) = target.running("shop").into_iter().find(|(name, _)| name.starts_with("api-")).unwrap();
+    let (_, pid) =
+        target.running("shop").into_iter().find(|(name, _)| name.starts_with("api-")).unwrap();
     kill(Pid::from_raw(pid), Signal::SIGKILL).unwrap();
-    server.until("shop", "started again", |report| report.instances.iter().any(|instance| instance.restarts == 1)).await;
+    server
+        .until("shop", "started again", |report| {
+            report.instances.iter().any(|instance| instance.restarts == 1)
+        })
+        .await;
     server.want(&target.name, &[shop(3)]);
     server.until_healthy("shop", 3).await;
     assert!(stuck.exists());
@@ -198,7 +210,8 @@ async fn after_a_reboot_everything_is_started_again_with_no_server() {
     for name in names(&instances) {
         for file in ["shim.pid", "child.pid"] {
             let path = instances.join(&name).join(file);
-            let mut process: ProcessRef = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+            let mut process: ProcessRef =
+                serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
             kill(Pid::from_raw(process.pid), Signal::SIGKILL).unwrap();
             process.boot_id = "an earlier boot".to_owned();
             fs::write(&path, serde_json::to_vec(&process).unwrap()).unwrap();
@@ -228,7 +241,13 @@ async fn without_root_it_says_so_or_runs_instances_bare() {
         target.start();
         if more.is_empty() {
             target.wait();
-            assert!(target.log().contains("instances cannot be isolated here (root: running as user 65534)"), "{}", target.log());
+            assert!(
+                target
+                    .log()
+                    .contains("instances cannot be isolated here (root: running as user 65534)"),
+                "{}",
+                target.log()
+            );
             continue;
         }
         server.until_healthy("shop", 1).await;
@@ -262,7 +281,11 @@ async fn a_service_without_a_user_gets_one_of_its_own_and_its_limits_hold() {
     let failure = server.until_progress(&pipeline, Progress::Failed).await.failure.unwrap();
     assert_eq!(failure.output.trim(), format!("I am swell-{pipeline}"));
     assert_eq!(failure.exit.as_deref(), Some("signal 9 (out of memory)"));
-    assert!(failure.reason.contains("was killed for lack of memory") && failure.hint.contains("limits.memory"), "{failure:#?}");
+    assert!(
+        failure.reason.contains("was killed for lack of memory")
+            && failure.hint.contains("limits.memory"),
+        "{failure:#?}"
+    );
     server.want(&target.name, &[]);
     server.until_progress(&pipeline, Progress::Stopped).await;
     assert_eq!(target.traces(), [] as [&str; 0]);

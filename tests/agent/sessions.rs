@@ -26,12 +26,19 @@ async fn agent_that_is_known_is_told_and_says_nothing_again() {
     server.drop_sessions();
     eventually("the agent is back", || server.hellos().len() == 2).await;
     let hellos = server.hellos();
-    assert_eq!((&hellos[0].agent, hellos[0].incarnation), (&hellos[1].agent, hellos[1].incarnation));
+    assert_eq!(
+        (&hellos[0].agent, hellos[0].incarnation),
+        (&hellos[1].agent, hellos[1].incarnation)
+    );
     assert_eq!((hellos[0].desired_hash.is_some(), hellos[1].desired_hash.is_some()), (false, true));
     // Whatever it had to say would come before this.
     server.want(&target.name, &[]);
     server.until_progress("shop", Progress::Stopped).await;
-    let repeated = server.history("shop").split_off(reported).into_iter().filter(|report| report.progress == Progress::Healthy);
+    let repeated = server
+        .history("shop")
+        .split_off(reported)
+        .into_iter()
+        .filter(|report| report.progress == Progress::Healthy);
     assert_eq!((repeated.count(), server.sent_desired() - desired), (0, 1));
     target.stop();
 }
@@ -60,7 +67,9 @@ async fn refused_agent_says_why_and_what_to_do_and_tries_again() {
     }
     let server = FakeServer::start().await;
     let mut target = Target::new(&[&server]);
-    server.answer_once(ServerToAgent::Refused(Refusal::NameInUse { by: "10.0.0.9".parse().unwrap() }));
+    server.answer_once(ServerToAgent::Refused(Refusal::NameInUse {
+        by: "10.0.0.9".parse().unwrap(),
+    }));
     target.start();
     eventually("another try", || server.hellos().len() >= 2).await;
     let expected = format!(

@@ -1,4 +1,5 @@
-//! What the tests share: a server that says what to run, releases that are small scripts, an agent as a child process.
+//! What the tests share: a server that says what to run, releases that are small scripts, an agent
+//! as a child process.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +21,9 @@ use std::{
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 use http_body_util::{BodyExt, Full};
-use hyper::{Request, Response, StatusCode, body::Incoming, header, server::conn::http1, service::service_fn};
+use hyper::{
+    Request, Response, StatusCode, body::Incoming, header, server::conn::http1, service::service_fn,
+};
 use hyper_util::rt::TokioIo;
 use swell_agent::{Agent, AgentOptions};
 use swell_artifacts::{
@@ -53,12 +56,16 @@ pub fn can_run() -> bool {
     if nix::unistd::geteuid().is_root() {
         return true;
     }
-    assert!(std::env::var_os("CI").is_none(), "these tests need root, and in CI nothing is skipped");
+    assert!(
+        std::env::var_os("CI").is_none(),
+        "these tests need root, and in CI nothing is skipped"
+    );
     eprintln!("SKIPPED: the agent's tests need root");
     false
 }
 
-/// A web server: `GET /` says its version; what else it does is in its environment. Perl is on every Debian.
+/// A web server: `GET /` says its version; what else it does is in its environment. Perl is on
+/// every Debian.
 pub const WEB: &str = r#"#!/usr/bin/perl
 use strict; use IO::Socket::INET; use Socket qw(SO_REUSEPORT);
 $| = 1;
@@ -83,19 +90,26 @@ while (1) {
 }
 "#;
 
-/// No test: started again with a configuration, this program is the agent, in a process that can be killed.
+/// No test: started again with a configuration, this program is the agent, in a process that can be
+/// killed.
 #[test]
 fn agent_process() {
     let Some(file) = std::env::var_os(AGENT_CONFIG) else { return };
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let mut settings: toml::Table = toml::from_str(&fs::read_to_string(file).unwrap()).unwrap();
-    let servers = swell_session::Servers::local(settings.remove("servers").unwrap().try_into().unwrap(), "secret").unwrap();
+    let servers = swell_session::Servers::local(
+        settings.remove("servers").unwrap().try_into().unwrap(),
+        "secret",
+    )
+    .unwrap();
     let options: AgentOptions = settings.try_into().unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let ended = runtime.block_on(async {
         let agent = Agent::open(options, servers).map_err(|error| error.to_string())?;
         let stop = tokio_util::sync::CancellationToken::new();
-        let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).unwrap();
+        let mut terminate =
+            tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).unwrap();
         let on_signal = stop.clone();
         tokio::spawn(async move {
             terminate.recv().await;
@@ -178,7 +192,9 @@ impl FakeServer {
         let address = listener.local_addr().unwrap();
         let state = Arc::new(ServerState {
             desired: watch::Sender::new(before.and_then(|before| before.desired.borrow().clone())),
-            content: Mutex::new(before.map(|before| before.content.lock().unwrap().clone()).unwrap_or_default()),
+            content: Mutex::new(
+                before.map(|before| before.content.lock().unwrap().clone()).unwrap_or_default(),
+            ),
             reports: watch::Sender::new(BTreeMap::new()),
             history: Mutex::default(),
             hellos: Mutex::default(),
@@ -205,7 +221,9 @@ impl FakeServer {
                 let service = service_fn(move |request| server.clone().answer(request));
                 let stop = accepting.state.stop.clone();
                 tokio::spawn(async move {
-                    let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service).with_upgrades();
+                    let connection = http1::Builder::new()
+                        .serve_connection(TokioIo::new(stream), service)
+                        .with_upgrades();
                     tokio::select! {
                         () = stop.cancelled() => {}
                         _ = connection => {}
@@ -221,10 +239,14 @@ impl FakeServer {
         self.state.stop.cancel();
     }
 
-    async fn answer(self, mut request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+    async fn answer(
+        self,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<Full<Bytes>>, Infallible> {
         let path = request.uri().path().to_owned();
         let status = |status| Response::builder().status(status).body(Full::default()).unwrap();
-        if request.headers().get(header::AUTHORIZATION).is_none_or(|token| token != "Bearer secret") {
+        if request.headers().get(header::AUTHORIZATION).is_none_or(|token| token != "Bearer secret")
+        {
             return Ok(status(StatusCode::UNAUTHORIZED));
         }
         if path == "/v1/agents/session" {
@@ -233,38 +255,54 @@ impl FakeServer {
             let server = self.clone();
             tokio::spawn(async move {
                 let Ok(upgraded) = upgrade.await else { return };
-                let socket = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await;
+                let socket =
+                    WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, None)
+                        .await;
                 server.session(socket).await;
             });
             let response = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS);
-            let response = response.header(header::CONNECTION, "upgrade").header(header::UPGRADE, "websocket");
-            return Ok(response.header(header::SEC_WEBSOCKET_ACCEPT, key).body(Full::default()).unwrap());
+            let response =
+                response.header(header::CONNECTION, "upgrade").header(header::UPGRADE, "websocket");
+            return Ok(response
+                .header(header::SEC_WEBSOCKET_ACCEPT, key)
+                .body(Full::default())
+                .unwrap());
         }
         if path == "/v1/blobs" {
             let bytes = request.into_body().collect().await.unwrap().to_bytes();
             self.state.blobs.lock().unwrap().insert(Digest::of(&bytes), bytes.to_vec());
             return Ok(status(StatusCode::CREATED));
         }
-        let Some((digest, what)) = path.strip_prefix("/v1/artifacts/").and_then(|rest| rest.split_once('/')) else {
+        let Some((digest, what)) =
+            path.strip_prefix("/v1/artifacts/").and_then(|rest| rest.split_once('/'))
+        else {
             return Ok(status(StatusCode::NOT_FOUND));
         };
-        let Some(packed) = self.state.content.lock().unwrap().get(&digest.parse().unwrap()).cloned() else {
+        let Some(packed) =
+            self.state.content.lock().unwrap().get(&digest.parse().unwrap()).cloned()
+        else {
             return Ok(status(StatusCode::NOT_FOUND));
         };
         if what == "manifest" {
             return Ok(Response::new(Full::from(packed.manifest.to_bytes())));
         }
-        let range = request.headers()[header::RANGE].to_str().unwrap().strip_prefix("bytes=").unwrap();
+        let range =
+            request.headers()[header::RANGE].to_str().unwrap().strip_prefix("bytes=").unwrap();
         let (from, to) = range.split_once('-').unwrap();
         let (from, to): (usize, usize) = (from.parse().unwrap(), to.parse().unwrap());
         let bytes = packed.archive[from..=to].to_vec();
         self.state.sent_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         let content_range = format!("bytes {from}-{to}/{}", packed.archive.len());
-        let response = Response::builder().status(StatusCode::PARTIAL_CONTENT).header(header::CONTENT_RANGE, content_range);
+        let response = Response::builder()
+            .status(StatusCode::PARTIAL_CONTENT)
+            .header(header::CONTENT_RANGE, content_range);
         Ok(response.body(Full::from(bytes)).unwrap())
     }
 
-    async fn session<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(self, mut socket: WebSocketStream<S>) {
+    async fn session<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
+        self,
+        mut socket: WebSocketStream<S>,
+    ) {
         let Some(AgentToServer::Hello(hello)) = receive(&mut socket).await else { return };
         assert_eq!(hello.version, PROTOCOL_VERSION);
         self.state.hellos.lock().unwrap().push((Instant::now(), hello.clone()));
@@ -276,14 +314,20 @@ impl FakeServer {
         }
         let mut known = ReportsHash::default();
         self.state.reports.borrow().values().for_each(|report| known.add(report));
-        if !say(&mut socket, &ServerToAgent::Welcome { reports_known: known == hello.reports_hash }).await {
+        if !say(&mut socket, &ServerToAgent::Welcome { reports_known: known == hello.reports_hash })
+            .await
+        {
             return;
         }
         if !say(&mut socket, &ServerToAgent::Distribution(Default::default())).await {
             return;
         }
         let mut desired = self.state.desired.subscribe();
-        if desired.borrow().as_ref().is_some_and(|desired| Some(desired.hash()) != hello.desired_hash) {
+        if desired
+            .borrow()
+            .as_ref()
+            .is_some_and(|desired| Some(desired.hash()) != hello.desired_hash)
+        {
             desired.mark_changed();
         }
         let mut routes = self.state.routes.subscribe();
@@ -329,7 +373,9 @@ impl FakeServer {
         }
         *newest = (agent, incarnation, sequence);
         self.state.history.lock().unwrap().extend(reports.clone());
-        self.state.reports.send_modify(|all| all.extend(reports.into_iter().map(|report| (report.pipeline.to_string(), report))));
+        self.state.reports.send_modify(|all| {
+            all.extend(reports.into_iter().map(|report| (report.pipeline.to_string(), report)))
+        });
     }
 
     /// Whether connected gateways obey from now on.
@@ -368,10 +414,18 @@ impl FakeServer {
     }
 
     pub fn want_at(&self, target: &str, releases: &[DesiredRelease], index: u64) {
-        let deployments = releases.iter().map(|release| (release.release.pipeline.clone(), release.clone())).collect();
+        let deployments = releases
+            .iter()
+            .map(|release| (release.release.pipeline.clone(), release.clone()))
+            .collect();
         let state_version = StateVersion { cluster: 1, index };
         let (target, assigned_by) = (target.parse().unwrap(), Default::default());
-        self.state.desired.send_replace(Some(DesiredTarget { state_version, target, deployments, assigned_by }));
+        self.state.desired.send_replace(Some(DesiredTarget {
+            state_version,
+            target,
+            deployments,
+            assigned_by,
+        }));
     }
 
     /// Says that `target` should run `release` alone, assigned by the step `by`.
@@ -410,13 +464,29 @@ impl FakeServer {
 
     /// Every report so far of `pipeline`.
     pub fn history(&self, pipeline: &str) -> Vec<Report> {
-        self.state.history.lock().unwrap().iter().filter(|report| report.pipeline.as_str() == pipeline).cloned().collect()
+        self.state
+            .history
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|report| report.pipeline.as_str() == pipeline)
+            .cloned()
+            .collect()
     }
 
     /// Waits until the last report of `pipeline` is as it should be.
-    pub async fn until(&self, pipeline: &str, what: &str, is_so: impl Fn(&Report) -> bool) -> Report {
+    pub async fn until(
+        &self,
+        pipeline: &str,
+        what: &str,
+        is_so: impl Fn(&Report) -> bool,
+    ) -> Report {
         let mut reports = self.state.reports.subscribe();
-        let waited = tokio::time::timeout(WAIT_MAX, reports.wait_for(|all| all.get(pipeline).is_some_and(&is_so))).await;
+        let waited = tokio::time::timeout(
+            WAIT_MAX,
+            reports.wait_for(|all| all.get(pipeline).is_some_and(&is_so)),
+        )
+        .await;
         match waited {
             Ok(all) => all.unwrap()[pipeline].clone(),
             Err(_) => panic!(
@@ -429,7 +499,8 @@ impl FakeServer {
     /// Waits until `pipeline` is healthy with release `number` and nothing else runs.
     pub async fn until_healthy(&self, pipeline: &str, number: u64) -> Report {
         self.until(pipeline, &format!("healthy with release {number}"), |report| {
-            let is_whole = report.instances.iter().all(|instance| instance.state == InstanceState::Serving);
+            let is_whole =
+                report.instances.iter().all(|instance| instance.state == InstanceState::Serving);
             report.release.as_ref().is_some_and(|release| release.number == number)
                 && report.progress == Progress::Healthy
                 && report.instances.iter().all(|instance| instance.release.number == number)
@@ -487,7 +558,12 @@ pub fn web(version: u64, mode: &str, ports: &[u16]) -> DesiredService {
     DesiredService { settings, ports: [("http".parse().unwrap(), ports.to_vec())].into() }
 }
 
-pub fn release(pipeline: &str, number: u64, packed: &Packed, services: &[(&str, DesiredService)]) -> DesiredRelease {
+pub fn release(
+    pipeline: &str,
+    number: u64,
+    packed: &Packed,
+    services: &[(&str, DesiredService)],
+) -> DesiredRelease {
     DesiredRelease {
         release: format!("{pipeline}@{number}").parse().unwrap(),
         environment: "test".parse().unwrap(),
@@ -495,14 +571,18 @@ pub fn release(pipeline: &str, number: u64, packed: &Packed, services: &[(&str, 
         artifact_size: ByteSize(packed.manifest.size),
         unpacked_size: ByteSize(packed.manifest.unpacked_size),
         manifest: Digest::of(&packed.manifest.to_bytes()),
-        services: services.iter().map(|(name, service)| (name.parse().unwrap(), service.clone())).collect(),
+        services: services
+            .iter()
+            .map(|(name, service)| (name.parse().unwrap(), service.clone()))
+            .collect(),
         beside: None,
         chosen: Vec::new(),
         is_healing: false,
     }
 }
 
-/// The ports of all tests in this process: [`free_port`] gives out the lower half, and [`target_ports`] is the upper one.
+/// The ports of all tests in this process: [`free_port`] gives out the lower half, and
+/// [`target_ports`] is the upper one.
 static PORTS: LazyLock<ReservedPorts> = LazyLock::new(ReservedPorts::reserve);
 
 /// The range of every [`Target`], from which its agent takes a spare port.
@@ -593,16 +673,27 @@ impl Target {
     }
 
     /// With its data in a folder of `root`, and more lines of configuration.
-    pub fn in_folder(root: tempfile::TempDir, data: &str, servers: &[&FakeServer], more: &str) -> Self {
+    pub fn in_folder(
+        root: tempfile::TempDir,
+        data: &str,
+        servers: &[&FakeServer],
+        more: &str,
+    ) -> Self {
         Self::with_lines(root, data, servers, &format!("shim = {SWELL:?}\n{more}"))
     }
 
-    fn with_lines(root: tempfile::TempDir, data: &str, servers: &[&FakeServer], more: &str) -> Self {
+    fn with_lines(
+        root: tempfile::TempDir,
+        data: &str,
+        servers: &[&FakeServer],
+        more: &str,
+    ) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("t-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let (data_dir, config) = (root.path().join(data), root.path().join("agent.toml"));
         let (service_data, id_claims) = (root.path().join("services"), root.path().join("ids"));
-        let servers: Vec<String> = servers.iter().map(|server| server.address.to_string()).collect();
+        let servers: Vec<String> =
+            servers.iter().map(|server| server.address.to_string()).collect();
         let (first_port, last_port) = target_ports().into_inner();
         let text = format!(
             r#"
@@ -640,10 +731,15 @@ impl Target {
 
     pub fn start_with(&mut self, env: &[(&str, &str)]) {
         assert!(self.agent.is_none());
-        let log = fs::OpenOptions::new().create(true).append(true).open(self.config.with_file_name("agent.log")).unwrap();
+        let log = fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(self.config.with_file_name("agent.log"))
+            .unwrap();
         let mut command = self.command();
         command.envs(env.iter().copied());
-        self.agent = Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap());
+        self.agent =
+            Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap());
     }
 
     /// This very program, as an agent: see [`agent_process`].
@@ -656,7 +752,9 @@ impl Target {
             }
             None => Command::new(Programs::built().agent),
         };
-        command.args(["support::agent_process", "--exact", "--nocapture"]).env(AGENT_CONFIG, &self.config);
+        command
+            .args(["support::agent_process", "--exact", "--nocapture"])
+            .env(AGENT_CONFIG, &self.config);
         command
     }
 
@@ -676,7 +774,11 @@ impl Target {
 
     pub fn stop(&mut self) {
         let mut agent = self.agent.take().unwrap();
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(agent.id() as i32), nix::sys::signal::Signal::SIGTERM).unwrap();
+        nix::sys::signal::kill(
+            nix::unistd::Pid::from_raw(agent.id() as i32),
+            nix::sys::signal::Signal::SIGTERM,
+        )
+        .unwrap();
         assert!(agent.wait().unwrap().success());
     }
 
@@ -726,7 +828,10 @@ impl Target {
             }
         }
         for mount in fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten() {
-            let groups = fs::read_dir(mount.path().join("groundswell/agent")).into_iter().flatten().flatten();
+            let groups = fs::read_dir(mount.path().join("groundswell/agent"))
+                .into_iter()
+                .flatten()
+                .flatten();
             let own = format!("{}-", self.name);
             let ours = groups.filter(|group| group.file_name().to_string_lossy().starts_with(&own));
             found.extend(ours.map(|group| group.path().display().to_string()));

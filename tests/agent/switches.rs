@@ -1,4 +1,5 @@
-//! An instance that was replaced keeps running until servers and gateways know that it was, or for as long as it is to stay warm.
+//! An instance that was replaced keeps running until servers and gateways know that it was, or for
+//! as long as it is to stay warm.
 
 use std::{
     fs,
@@ -40,7 +41,8 @@ fn shop(version: u64, pack: &Packed, ports: &[u16], ends: &Path) -> DesiredRelea
 }
 
 fn states(report: &Report) -> Vec<(u64, InstanceState)> {
-    let mut states: Vec<_> = report.instances.iter().map(|one| (one.release.number, one.state)).collect();
+    let mut states: Vec<_> =
+        report.instances.iter().map(|one| (one.release.number, one.state)).collect();
     states.sort_by_key(|(number, _)| *number);
     states
 }
@@ -118,7 +120,8 @@ async fn replaced_instance_that_dies_while_gateways_may_use_it_is_restarted() {
     server.want(&target.name, &[shop(2, &pack, &ports, &ends.file())]);
     until_states(&server, &[(1, InstanceState::Draining), (2, InstanceState::Serving)]).await;
     server.stop();
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL)
+        .unwrap();
     eventually("it answers again", || get(ports[0]).as_deref() == Some("1")).await;
     let server = server.again().await;
     server.route(true);
@@ -166,7 +169,8 @@ async fn warm_instance_is_supervised_and_taken_back_and_leaves_when_its_time_end
     let pack = packed(&[("bin/web", WEB)]);
     server.keep(&pack);
     let [old, new] = [1, 2].map(|version| shop(version, &pack, &ports, &ends.file()));
-    let beside = Beside { release: old.release.clone(), services: old.services.keys().cloned().collect() };
+    let beside =
+        Beside { release: old.release.clone(), services: old.services.keys().cloned().collect() };
     let new_beside_old = DesiredRelease { beside: Some(beside), ..new.clone() };
     let both = [(1, InstanceState::Warm), (2, InstanceState::Serving)];
     server.assign_by(&target.name, &old, AssignedBy::Change(RolloutId(1)));
@@ -177,10 +181,15 @@ async fn warm_instance_is_supervised_and_taken_back_and_leaves_when_its_time_end
     until_states(&server, &both).await;
 
     let reports_before = server.history("shop").len();
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL).unwrap();
-    let is_restarted = |report: &Report| states(report) == both && report.instances.iter().any(|one| one.restarts == 1);
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL)
+        .unwrap();
+    let is_restarted = |report: &Report| {
+        states(report) == both && report.instances.iter().any(|one| one.restarts == 1)
+    };
     server.until("shop", "warm again", is_restarted).await;
-    let is_unaffected = |report: &Report| report.progress == Progress::Healthy && report.serving && report.failure.is_none();
+    let is_unaffected = |report: &Report| {
+        report.progress == Progress::Healthy && report.serving && report.failure.is_none()
+    };
     assert!(server.history("shop")[reports_before..].iter().all(is_unaffected));
 
     let (running, reports_before) = (target.running("shop"), server.history("shop").len());
@@ -194,7 +203,9 @@ async fn warm_instance_is_supervised_and_taken_back_and_leaves_when_its_time_end
 
     server.assign_by(&target.name, &new_beside_old, AssignedBy::Change(RolloutId(3)));
     until_states(&server, &both).await;
-    let is_routed = |report: &Report| matches!(states(report)[0], (1, InstanceState::Serving | InstanceState::Warm));
+    let is_routed = |report: &Report| {
+        matches!(states(report)[0], (1, InstanceState::Serving | InstanceState::Warm))
+    };
     assert!(server.history("shop")[reports_before..].iter().all(is_routed));
     server.assign_by(&target.name, &new, AssignedBy::Change(RolloutId(3)));
     server.until_healthy("shop", 2).await;
@@ -211,7 +222,8 @@ async fn worker_without_ports_leaves_once_its_departure_is_acknowledged() {
     let mut target = Target::new(&[&server]);
     let pack = packed(&[("bin/work", "#!/bin/sh\nexec sleep 1000\n")]);
     server.keep(&pack);
-    let work = DesiredService { settings: service(json!({ "command": ["bin/work"] })), ports: [].into() };
+    let work =
+        DesiredService { settings: service(json!({ "command": ["bin/work"] })), ports: [].into() };
     let worker = |number| release("shop", number, &pack, &[("worker", work.clone())]);
     server.route(false);
     server.want(&target.name, &[worker(1)]);

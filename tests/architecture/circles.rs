@@ -1,7 +1,8 @@
-//! The files of a crate import one another in one direction: a circle is one file in several pieces.
+//! The files of a crate import one another in one direction: a circle is one file in several
+//! pieces.
 //!
-//! A declaration `mod x;` is no arrow, nor are the re-exports of a table of contents. Tests are left out. It must not know
-//! what the files are about.
+//! A declaration `mod x;` is no arrow, nor are the re-exports of a table of contents. Tests are
+//! left out. It must not know what the files are about.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,9 +26,12 @@ fn circles_but(workspace: &Workspace, known: &[(&str, &str)]) -> Vec<Violation> 
     let mut graph = graph_of(workspace);
     let mut violations = Vec::new();
     for (from, to) in known {
-        let closes = graph.get(from).is_some_and(|targets| targets.contains_key(to)) && route(&graph, to, from).is_some();
+        let closes = graph.get(from).is_some_and(|targets| targets.contains_key(to))
+            && route(&graph, to, from).is_some();
         if !closes {
-            let what = format!("the known arrow to {to} closes no circle any more: take it out of circles_known.rs");
+            let what = format!(
+                "the known arrow to {to} closes no circle any more: take it out of circles_known.rs"
+            );
             violations.push(Violation::new(from, 1, "circle", what));
         }
     }
@@ -39,7 +43,8 @@ fn circles_but(workspace: &Workspace, known: &[(&str, &str)]) -> Vec<Violation> 
     while let Some(circle) = shortest_circle(&graph) {
         let (from, to) = backward_arrow(&graph, &circle);
         let line = graph[from][to];
-        let round: Vec<&str> = circle.iter().chain(circle.first()).map(|file| short(file)).collect();
+        let round: Vec<&str> =
+            circle.iter().chain(circle.first()).map(|file| short(file)).collect();
         let what = format!(
             "(\"{from}\", \"{to}\") closes the circle {}: move what both need to a third file, or hand it in",
             round.join(" → ")
@@ -82,7 +87,8 @@ fn graph_of(workspace: &Workspace) -> Graph<'_> {
 }
 
 fn is_arrow(source: &Source, mention: &Mention) -> bool {
-    let re_exported = matches!(mention.form, Form::Import { public: true, .. } | Form::Glob { public: true });
+    let re_exported =
+        matches!(mention.form, Form::Import { public: true, .. } | Form::Glob { public: true });
     !(re_exported && source.is_table_of_contents())
 }
 
@@ -112,13 +118,16 @@ fn route<'a>(graph: &Graph<'a>, from: &str, to: &str) -> Option<Vec<&'a str>> {
 }
 
 fn shortest_circle<'a>(graph: &Graph<'a>) -> Option<Vec<&'a str>> {
-    let arrows = graph.iter().flat_map(|(from, targets)| targets.keys().map(move |to| (*from, *to)));
+    let arrows =
+        graph.iter().flat_map(|(from, targets)| targets.keys().map(move |to| (*from, *to)));
     arrows.filter_map(|(from, to)| route(graph, to, from)).min_by_key(Vec::len)
 }
 
-/// The arrow of a circle that most probably points the wrong way: out of the file that most others need.
+/// The arrow of a circle that most probably points the wrong way: out of the file that most others
+/// need.
 fn backward_arrow<'a>(graph: &Graph<'a>, circle: &[&'a str]) -> (&'a str, &'a str) {
-    let needed_by = |file: &str| graph.values().filter(|targets| targets.contains_key(file)).count();
+    let needed_by =
+        |file: &str| graph.values().filter(|targets| targets.contains_key(file)).count();
     let arrows = (0..circle.len()).map(|at| (circle[at], circle[(at + 1) % circle.len()]));
     arrows.max_by_key(|(from, to)| (needed_by(from), std::cmp::Reverse(needed_by(to)))).unwrap()
 }
@@ -129,7 +138,10 @@ fn planted_circles_are_caught() {
     let c = ("src/raft/src/c.rs", "pub struct C;");
     let cases: &[(&str, &str)] = &[
         ("use crate::b::B;\npub struct A;", "use crate::a::A;\npub struct B;"),
-        ("use super::b::{self, B as Other};\npub fn f() {}", "pub struct B;\nfn g() { super::a::f(); }"),
+        (
+            "use super::b::{self, B as Other};\npub fn f() {}",
+            "pub struct B;\nfn g() { super::a::f(); }",
+        ),
         ("use crate::b;\npub fn f() { b::g(); }", "pub fn g() { log!(crate::a::f()); }"),
         ("use crate::b::*;\npub fn f() {}", "use crate::a;\nfn g() -> a::f {}"),
     ];
@@ -150,7 +162,11 @@ fn planted_circles_are_caught() {
     ];
     let violations = circles_but(&Workspace::planted(&three), &[]);
     assert_eq!(violations.len(), 1);
-    assert!(violations[0].what.contains("a.rs → b.rs → c.rs → a.rs") || violations[0].what.contains("→"), "{violations:?}");
+    assert!(
+        violations[0].what.contains("a.rs → b.rs → c.rs → a.rs")
+            || violations[0].what.contains("→"),
+        "{violations:?}"
+    );
 }
 
 #[test]
@@ -161,7 +177,10 @@ fn arrows_in_one_direction_pass() {
             "src/raft/src/a.rs",
             "use crate::{b, C};\npub struct A(C);\nfn f() -> b::B {}\n#[cfg(test)]\nmod tests { use super::A; }",
         ),
-        ("src/raft/src/b.rs", "use crate::c;\npub struct B;\n#[cfg(test)]\nmod tests { use crate::a::A; }"),
+        (
+            "src/raft/src/b.rs",
+            "use crate::c;\npub struct B;\n#[cfg(test)]\nmod tests { use crate::a::A; }",
+        ),
         ("src/raft/src/c.rs", "use std::fmt;\npub struct C;"),
     ];
     assert_eq!(found_in(|w| circles_but(w, &[]), &files), [""; 0]);
@@ -176,7 +195,11 @@ fn known_arrow_is_passed_while_it_closes_a_circle_and_reported_afterwards() {
         (b, "use crate::a::A;\npub struct B;"),
     ];
     assert_eq!(found_in(|w| circles_but(w, &[(a, b)]), &circle), [""; 0]);
-    assert_eq!(found_in(|w| circles_but(w, &[(a, b), (b, a)]), &circle), [""; 0], "either closes it while the other is there");
+    assert_eq!(
+        found_in(|w| circles_but(w, &[(a, b), (b, a)]), &circle),
+        [""; 0],
+        "either closes it while the other is there"
+    );
     let mended = [circle[0], circle[1], (b, "pub struct B;")];
     assert_eq!(found_in(|w| circles_but(w, &[(a, b)]), &mended), ["circle@1"]);
     assert_eq!(found_in(|w| circles_but(w, &[("src/raft/src/gone.rs", a)]), &mended), ["circle@1"]);

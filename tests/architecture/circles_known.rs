@@ -1,6 +1,8 @@
-//! The arrows between files that close a circle today. The wish is that there is none: the list may only shrink.
+//! The arrows between files that close a circle today. The wish is that there is none: the list may
+//! only shrink.
 
-/// Files of one crate: the first names what the second defines. Without these arrows there is no circle.
+/// Files of one crate: the first names what the second defines. Without these arrows there is no
+/// circle.
 pub const KNOWN: &[(&str, &str)] = &[
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/disk.rs"),
     ("src/artifacts/src/unpack.rs", "src/artifacts/src/unpack/inspect.rs"),
@@ -15,7 +17,8 @@ pub const KNOWN: &[(&str, &str)] = &[
     ("src/model/src/pipeline_file/service.rs", "src/model/src/pipeline_file/health.rs"),
     ("src/model/src/rollout/plan.rs", "src/model/src/rollout/plan/order.rs"),
     ("src/model/src/rollout/plan.rs", "src/model/src/rollout/plan/timing.rs"),
-    // A record says which change it is, and a change holds the record: one knot for all entities, on purpose.
+    // A record says which change it is, and a change holds the record: one knot for all entities,
+    // on purpose.
     ("src/model/src/rollout/deployment.rs", "src/model/src/change.rs"),
     ("src/model/src/rollout/record.rs", "src/model/src/change.rs"),
     ("src/model/src/rollout/state.rs", "src/model/src/fleet/observation.rs"),

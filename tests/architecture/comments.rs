@@ -12,9 +12,12 @@ use crate::{
 /// A comment of fewer words says no more than a name does.
 const WORDS_MIN: usize = 3;
 
-/// A first sentence that begins so and ends within this many further words is a riddle: "Whose.", "What was tried."
-const RIDDLE_STARTS: &[&str] =
-    &["Which", "Whose", "What", "Who", "How", "When", "Where", "Why", "It", "Its", "Of which", "In which", "By whom", "To whom"];
+/// A first sentence that begins so and ends within this many further words is a riddle: "Whose.",
+/// "What was tried."
+const RIDDLE_STARTS: &[&str] = &[
+    "Which", "Whose", "What", "Who", "How", "When", "Where", "Why", "It", "Its", "Of which",
+    "In which", "By whom", "To whom",
+];
 const RIDDLE_WORDS_MAX: usize = 3;
 
 /// The derives of clap that turn doc comments into help texts.
@@ -35,7 +38,9 @@ fn comments_of(text: &str) -> Vec<Comment> {
     let mut open: Option<&str> = None;
     for (at, line) in text.lines().enumerate() {
         let line = line.trim_start();
-        let marker = ["///", "//!"].into_iter().find(|marker| line.starts_with(marker) && !line.starts_with("////"));
+        let marker = ["///", "//!"]
+            .into_iter()
+            .find(|marker| line.starts_with(marker) && !line.starts_with("////"));
         if let Some(marker) = marker {
             let text = line[marker.len()..].trim();
             match comments.last_mut().filter(|_| open == Some(marker)) {
@@ -53,9 +58,13 @@ fn flaw(text: &str) -> Option<String> {
     let text = text.trim();
     let shown = text.lines().next().unwrap_or_default();
     if text.split_whitespace().count() < WORDS_MIN {
-        return Some(format!("\"{shown}\" adds nothing to the name: say meaning, unit, bound or who sets it, or leave it out"));
+        return Some(format!(
+            "\"{shown}\" adds nothing to the name: say meaning, unit, bound or who sets it, or leave it out"
+        ));
     }
-    is_riddle(text).then(|| format!("\"{shown}\" is a riddle: begin with a noun phrase or a verb in the third person"))
+    is_riddle(text).then(|| {
+        format!("\"{shown}\" is a riddle: begin with a noun phrase or a verb in the third person")
+    })
 }
 
 fn is_riddle(text: &str) -> bool {
@@ -73,7 +82,9 @@ pub fn riddles(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| source.is_in_src()) {
         let help: Vec<usize> = help_texts(source).into_iter().map(|help| help.line).collect();
-        for comment in comments_of(&source.text).iter().filter(|comment| !help.contains(&comment.line)) {
+        for comment in
+            comments_of(&source.text).iter().filter(|comment| !help.contains(&comment.line))
+        {
             if let Some(flaw) = flaw(&comment.text) {
                 violations.push(Violation::new(&source.file, comment.line, "riddle", flaw));
             }
@@ -102,10 +113,18 @@ impl HelpFinder {
     fn add(&mut self, name: &syn::Ident, attributes: &[syn::Attribute]) {
         let settings: Vec<String> = attributes
             .iter()
-            .filter(|attribute| ["arg", "command", "clap"].iter().any(|name| attribute.path().is_ident(name)))
+            .filter(|attribute| {
+                ["arg", "command", "clap"].iter().any(|name| attribute.path().is_ident(name))
+            })
             .filter_map(|attribute| attribute.meta.require_list().ok())
             .flat_map(|list| list.tokens.clone())
-            .filter_map(|token| if let proc_macro2::TokenTree::Ident(ident) = token { Some(ident.to_string()) } else { None })
+            .filter_map(|token| {
+                if let proc_macro2::TokenTree::Ident(ident) = token {
+                    Some(ident.to_string())
+                } else {
+                    None
+                }
+            })
             .collect();
         let has = |names: &[&str]| settings.iter().any(|setting| names.contains(&setting.as_str()));
         if has(WITHOUT_HELP) || has(&["help", "about"]) {
@@ -114,7 +133,11 @@ impl HelpFinder {
         let docs: Vec<(usize, String)> = attributes.iter().filter_map(doc_line).collect();
         let line = docs.first().map_or_else(|| name.span().start().line, |(line, _)| *line);
         let text = docs.iter().map(|(_, text)| text.trim()).collect::<Vec<_>>().join("\n");
-        self.0.push(Help { line, text: (!docs.is_empty()).then_some(text), name: name.to_string() });
+        self.0.push(Help {
+            line,
+            text: (!docs.is_empty()).then_some(text),
+            name: name.to_string(),
+        });
     }
 
     fn add_fields(&mut self, fields: &syn::Fields) {
@@ -147,7 +170,11 @@ fn derives_help(attributes: &[syn::Attribute]) -> bool {
     attributes.iter().filter(|attribute| attribute.path().is_ident("derive")).any(|attribute| {
         let mut found = false;
         let parsed = attribute.parse_nested_meta(|meta| {
-            found |= meta.path.segments.last().is_some_and(|last| HELP_DERIVES.contains(&last.ident.to_string().as_str()));
+            found |= meta
+                .path
+                .segments
+                .last()
+                .is_some_and(|last| HELP_DERIVES.contains(&last.ident.to_string().as_str()));
             Ok(())
         });
         parsed.is_ok() && found
@@ -156,7 +183,9 @@ fn derives_help(attributes: &[syn::Attribute]) -> bool {
 
 fn doc_line(attribute: &syn::Attribute) -> Option<(usize, String)> {
     let syn::Meta::NameValue(pair) = &attribute.meta else { return None };
-    let syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. }) = &pair.value else { return None };
+    let syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. }) = &pair.value else {
+        return None;
+    };
     pair.path.is_ident("doc").then(|| (attribute.pound_token.spans[0].start().line, text.value()))
 }
 
@@ -165,13 +194,17 @@ pub fn help(workspace: &Workspace) -> Vec<Violation> {
     for source in workspace.sources.iter().filter(|source| source.is_in_src()) {
         for Help { line, text, name } in help_texts(source) {
             let Some(text) = text else {
-                let what = format!("`{name}` has no help text: say what it is, to people who have not read the code");
+                let what = format!(
+                    "`{name}` has no help text: say what it is, to people who have not read the code"
+                );
                 violations.push(Violation::new(&source.file, line, "help", what));
                 continue;
             };
             let first = text.split("\n\n").next().unwrap_or_default();
             if first.split_whitespace().count() < WORDS_MIN || is_riddle(first) {
-                let what = format!("\"{first}\" does not explain `{name}`: write it as in \"Name of the target\"");
+                let what = format!(
+                    "\"{first}\" does not explain `{name}`: write it as in \"Name of the target\""
+                );
                 violations.push(Violation::new(&source.file, line, "help", what));
             }
         }
@@ -189,7 +222,11 @@ fn planted_riddles_are_caught() {
             (file, "/// Whose.\nstruct S;", &["riddle@2"]),
             (file, "struct S {\n    /// Its name.\n    name: String,\n}", &["riddle@3"]),
             (file, "/// What was tried.\nfn f() {}", &["riddle@2"]),
-            (file, "/// Who did it. Never empty for a command of a person.\nfn f() {}", &["riddle@2"]),
+            (
+                file,
+                "/// Who did it. Never empty for a command of a person.\nfn f() {}",
+                &["riddle@2"],
+            ),
             (file, "/// By whom it began.\nfn f() {}", &["riddle@2"]),
             (file, "/// The hash.\nfn f() {}", &["riddle@2"]),
             (file, "/// Memory\nfn f() {}", &["riddle@2"]),
@@ -208,8 +245,16 @@ fn comments_that_explain_pass() {
         riddles,
         &[
             (file, "/// Name of the target.\nstruct S;", &[]),
-            (file, "/// Which of the two halves is served while the other one is written.\nfn f() {}", &[]),
-            (file, "/// Its\n/// upper bound, in bytes; a build that asks for more is refused.\nfn f() {}", &[]),
+            (
+                file,
+                "/// Which of the two halves is served while the other one is written.\nfn f() {}",
+                &[],
+            ),
+            (
+                file,
+                "/// Its\n/// upper bound, in bytes; a build that asks for more is refused.\nfn f() {}",
+                &[],
+            ),
             (file, "/// How many: at most 16.\nfn f() {}", &[]),
             (file, "// Why.\nfn f() {}", &[]),
             (file, "//////////\nfn f() {}", &[]),
@@ -225,7 +270,11 @@ fn planted_help_is_caught() {
         help,
         &[
             (file, "#[derive(Args)]\nstruct A {\n    /// Which\n    name: String,\n}", &["help@4"]),
-            (file, "#[derive(Debug, clap::Args)]\nstruct A {\n    #[arg(long)]\n    name: String,\n}", &["help@5"]),
+            (
+                file,
+                "#[derive(Debug, clap::Args)]\nstruct A {\n    #[arg(long)]\n    name: String,\n}",
+                &["help@5"],
+            ),
             (
                 file,
                 "#[derive(Subcommand)]\nenum A {\n    /// Show it\n    Show {\n        /// Whose rollout.\n        id: u8,\n    },\n}",
@@ -246,11 +295,27 @@ fn help_that_explains_passes() {
     assert_each(
         help,
         &[
-            (file, "#[derive(Args)]\nstruct A {\n    /// Name of the target\n    name: String,\n}", &[]),
-            (file, "#[derive(Args)]\nstruct A {\n    #[command(flatten)]\n    globals: Globals,\n}", &[]),
-            (file, "#[derive(Args)]\nstruct A {\n    #[arg(long, help = \"Name of the target\")]\n    name: String,\n}", &[]),
+            (
+                file,
+                "#[derive(Args)]\nstruct A {\n    /// Name of the target\n    name: String,\n}",
+                &[],
+            ),
+            (
+                file,
+                "#[derive(Args)]\nstruct A {\n    #[command(flatten)]\n    globals: Globals,\n}",
+                &[],
+            ),
+            (
+                file,
+                "#[derive(Args)]\nstruct A {\n    #[arg(long, help = \"Name of the target\")]\n    name: String,\n}",
+                &[],
+            ),
             (file, "#[derive(Debug)]\nstruct A {\n    name: String,\n}", &[]),
-            (file, "#[derive(Subcommand)]\nenum A {\n    /// Shows a target\n    Show(Show),\n}", &[]),
+            (
+                file,
+                "#[derive(Subcommand)]\nenum A {\n    /// Shows a target\n    Show(Show),\n}",
+                &[],
+            ),
         ],
     );
 }

@@ -1,6 +1,7 @@
 //! What a crate offers to others is documented: types, functions, traits, constants and modules.
 //!
-//! Fields and variants need a comment only where there is something to add, so rustc's `missing_docs` is too coarse.
+//! Fields and variants need a comment only where there is something to add, so rustc's
+//! `missing_docs` is too coarse.
 
 use std::collections::BTreeSet;
 
@@ -17,19 +18,29 @@ const SELF_EVIDENT: &[&str] = &["new"];
 type Offered = BTreeSet<(String, String)>;
 
 pub fn undocumented(workspace: &Workspace) -> Vec<Violation> {
-    let product = || workspace.sources.iter().filter(|source| source.is_in_src() && !source.is_test);
+    let product =
+        || workspace.sources.iter().filter(|source| source.is_in_src() && !source.is_test);
     let mut hidden = BTreeSet::new();
     let mut offered = Offered::new();
     for source in product() {
-        collect_hidden_modules(&source.crate_name, &source.module, &source.product.items, &mut hidden);
+        collect_hidden_modules(
+            &source.crate_name,
+            &source.module,
+            &source.product.items,
+            &mut hidden,
+        );
         for mention in Walk::of(&source.product).mentions {
-            if let (Form::Import { alias: _, public: true }, Some(name)) = (&mention.form, mention.names.last()) {
+            if let (Form::Import { alias: _, public: true }, Some(name)) =
+                (&mention.form, mention.names.last())
+            {
                 offered.insert((source.crate_name.clone(), name.clone()));
             }
         }
     }
     let is_hidden = |source: &Source| {
-        (1..=source.module.len()).any(|depth| hidden.contains(&(source.crate_name.clone(), source.module[..depth].to_vec())))
+        (1..=source.module.len()).any(|depth| {
+            hidden.contains(&(source.crate_name.clone(), source.module[..depth].to_vec()))
+        })
     };
     for source in product().filter(|source| !is_hidden(source)) {
         for_each_public(&source.product.items, &mut |_, name, _| {
@@ -43,9 +54,15 @@ pub fn undocumented(workspace: &Workspace) -> Vec<Violation> {
             let is_offered = offered.contains(&(source.crate_name.clone(), offering));
             let is_documented = attributes.iter().any(|attribute| attribute.path().is_ident("doc"));
             if is_offered && !is_documented && !SELF_EVIDENT.contains(&name.to_string().as_str()) {
-                let what =
-                    format!("`{name}` has no doc comment: say what it is for, its unit and bound, and what its errors mean");
-                violations.push(Violation::new(&source.file, name.span().start().line, "docs", what));
+                let what = format!(
+                    "`{name}` has no doc comment: say what it is for, its unit and bound, and what its errors mean"
+                );
+                violations.push(Violation::new(
+                    &source.file,
+                    name.span().start().line,
+                    "docs",
+                    what,
+                ));
             }
         });
     }
@@ -53,7 +70,12 @@ pub fn undocumented(workspace: &Workspace) -> Vec<Violation> {
 }
 
 /// Modules that are declared without `pub`.
-fn collect_hidden_modules(crate_name: &str, parent: &[String], items: &[syn::Item], found: &mut BTreeSet<(String, Vec<String>)>) {
+fn collect_hidden_modules(
+    crate_name: &str,
+    parent: &[String],
+    items: &[syn::Item],
+    found: &mut BTreeSet<(String, Vec<String>)>,
+) {
     for item in items {
         if let syn::Item::Mod(module) = item {
             let path = [parent, &[module.ident.to_string()]].concat();
@@ -69,10 +91,15 @@ fn is_public(visibility: &syn::Visibility) -> bool {
 }
 
 /// Calls `visit` with each public item: the type that it belongs to, its name and its attributes.
-fn for_each_public(items: &[syn::Item], visit: &mut impl FnMut(Option<&syn::Ident>, &syn::Ident, &[syn::Attribute])) {
+fn for_each_public(
+    items: &[syn::Item],
+    visit: &mut impl FnMut(Option<&syn::Ident>, &syn::Ident, &[syn::Attribute]),
+) {
     for item in items {
         match item {
-            syn::Item::Const(i) if is_public(&i.vis) && i.ident != "_" => visit(None, &i.ident, &i.attrs),
+            syn::Item::Const(i) if is_public(&i.vis) && i.ident != "_" => {
+                visit(None, &i.ident, &i.attrs)
+            }
             syn::Item::Enum(i) if is_public(&i.vis) => visit(None, &i.ident, &i.attrs),
             syn::Item::Fn(i) if is_public(&i.vis) => visit(None, &i.sig.ident, &i.attrs),
             syn::Item::Static(i) if is_public(&i.vis) => visit(None, &i.ident, &i.attrs),
@@ -91,14 +118,20 @@ fn for_each_public(items: &[syn::Item], visit: &mut impl FnMut(Option<&syn::Iden
                 let of = own.path.segments.last().map(|last| &last.ident);
                 for item in &i.items {
                     match item {
-                        syn::ImplItem::Fn(f) if is_public(&f.vis) => visit(of, &f.sig.ident, &f.attrs),
-                        syn::ImplItem::Const(c) if is_public(&c.vis) => visit(of, &c.ident, &c.attrs),
+                        syn::ImplItem::Fn(f) if is_public(&f.vis) => {
+                            visit(of, &f.sig.ident, &f.attrs)
+                        }
+                        syn::ImplItem::Const(c) if is_public(&c.vis) => {
+                            visit(of, &c.ident, &c.attrs)
+                        }
                         _ => {}
                     }
                 }
             }
             // The head of its file documents a module that has one.
-            syn::Item::Mod(syn::ItemMod { vis, content: Some((_, inner)), .. }) if is_public(vis) => {
+            syn::Item::Mod(syn::ItemMod { vis, content: Some((_, inner)), .. })
+                if is_public(vis) =>
+            {
                 for_each_public(inner, visit)
             }
             _ => {}
@@ -118,7 +151,10 @@ fn planted_items_without_a_comment_are_caught() {
             (file, "pub mod inner { pub const A: u8 = 1; }", &["docs@2"]),
         ],
     );
-    let re_exported = [("src/raft/src/lib.rs", "mod vote;\npub use vote::Vote;"), ("src/raft/src/vote.rs", "pub struct Vote;")];
+    let re_exported = [
+        ("src/raft/src/lib.rs", "mod vote;\npub use vote::Vote;"),
+        ("src/raft/src/vote.rs", "pub struct Vote;"),
+    ];
     assert_eq!(found_in(undocumented, &re_exported), ["docs@1"]);
 }
 
@@ -128,7 +164,11 @@ fn documented_and_private_items_pass() {
     assert_each(
         undocumented,
         &[
-            (file, "/// Reads the log in order.\npub fn f() {}\nfn g() {}\npub(crate) fn h() {}\npub mod x;", &[]),
+            (
+                file,
+                "/// Reads the log in order.\npub fn f() {}\nfn g() {}\npub(crate) fn h() {}\npub mod x;",
+                &[],
+            ),
             (
                 file,
                 "/// The vote of a server.\npub struct S {\n    pub term: u64,\n}\nimpl Default for S { fn default() {} }",
@@ -136,9 +176,14 @@ fn documented_and_private_items_pass() {
             ),
             (file, "#[cfg(test)]\nmod tests { pub fn f() {} }", &[]),
             (file, "mod inner { pub fn f() {} }\nstruct S;\nimpl S { pub fn f() {} }", &[]),
-            (file, "/// The vote of a server.\npub struct S;\nimpl S { pub fn new() -> S { S } }", &[]),
+            (
+                file,
+                "/// The vote of a server.\npub struct S;\nimpl S { pub fn new() -> S { S } }",
+                &[],
+            ),
         ],
     );
-    let hidden = [("src/raft/src/lib.rs", "mod vote;"), ("src/raft/src/vote.rs", "pub struct Vote;")];
+    let hidden =
+        [("src/raft/src/lib.rs", "mod vote;"), ("src/raft/src/vote.rs", "pub struct Vote;")];
     assert_eq!(found_in(undocumented, &hidden), [""; 0]);
 }

@@ -1,6 +1,8 @@
-//! Every error code that a user can see has a meaning in `src/api/error_codes.toml`, from which the manual's page is generated.
+//! Every error code that a user can see has a meaning in `src/api/error_codes.toml`, from which the
+//! manual's page is generated.
 //!
-//! It must not know the codes. It knows the calls that take one, and the method `code` of every type named `…Rejection`.
+//! It must not know the codes. It knows the calls that take one, and the method `code` of every
+//! type named `…Rejection`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +22,16 @@ use crate::{
 
 const MEANINGS: &str = "src/api/error_codes.toml";
 
-/// Directories, and the table of meanings for the codes in each. The first directory that holds a file applies.
-const TABLES: &[(&str, &str)] =
-    &[("src/cli/", "command_line"), ("src/model/src/pipeline_file/", "pipeline_file"), ("src/", "api")];
+/// Directories, and the table of meanings for the codes in each. The first directory that holds a
+/// file applies.
+const TABLES: &[(&str, &str)] = &[
+    ("src/cli/", "command_line"),
+    ("src/model/src/pipeline_file/", "pipeline_file"),
+    ("src/", "api"),
+];
 
-/// Functions that take a code: the table that they belong to, their name, and the number of arguments after the code.
+/// Functions that take a code: the table that they belong to, their name, and the number of
+/// arguments after the code.
 const TAKERS: &[(&str, &str, usize)] = &[
     ("api", "Problem::new", 2),
     ("command_line", "Failure::new", 1),
@@ -54,23 +61,34 @@ struct Finder {
 }
 
 impl Finder {
-    /// The texts that an expression can have. With `at`, the expression is a tuple and these are the texts of that element.
+    /// The texts that an expression can have. With `at`, the expression is a tuple and these are
+    /// the texts of that element.
     fn values(&self, expression: &Expr, at: Option<usize>) -> Option<Vec<String>> {
         match (expression, at) {
-            (Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. }), None) => Some(vec![text.value()]),
-            (Expr::Path(name), None) => self.known.get(&name.path.get_ident()?.to_string()).cloned(),
+            (Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. }), None) => {
+                Some(vec![text.value()])
+            }
+            (Expr::Path(name), None) => {
+                self.known.get(&name.path.get_ident()?.to_string()).cloned()
+            }
             (Expr::Tuple(tuple), Some(at)) => self.values(tuple.elems.iter().nth(at)?, None),
-            (Expr::MethodCall(call), None) if call.method == "to_owned" => self.values(&call.receiver, None),
+            (Expr::MethodCall(call), None) if call.method == "to_owned" => {
+                self.values(&call.receiver, None)
+            }
             // The codes of a rejection are found where it is defined.
             (Expr::MethodCall(call), None) if call.method == "code" => Some(Vec::new()),
             (Expr::Return(_), _) => Some(Vec::new()),
             (Expr::Block(inner), _) => self.values_of_block(&inner.block, at),
             (Expr::If(choice), _) => {
                 let (_, otherwise) = choice.else_branch.as_ref()?;
-                Some([self.values_of_block(&choice.then_branch, at)?, self.values(otherwise, at)?].concat())
+                Some(
+                    [self.values_of_block(&choice.then_branch, at)?, self.values(otherwise, at)?]
+                        .concat(),
+                )
             }
             (Expr::Match(choice), _) => {
-                let arms: Option<Vec<Vec<String>>> = choice.arms.iter().map(|arm| self.values(&arm.body, at)).collect();
+                let arms: Option<Vec<Vec<String>>> =
+                    choice.arms.iter().map(|arm| self.values(&arm.body, at)).collect();
                 Some(arms?.concat())
             }
             _ => None,
@@ -96,7 +114,9 @@ impl Finder {
     /// The number of arguments after the code, if the function at `path` takes one.
     fn taker(&self, path: &[String]) -> Option<usize> {
         let path = format!("::{}", path.join("::")).replace("Self", &self.own_type);
-        let taker = TAKERS.iter().find(|(table, name, _)| *table == self.table && path.ends_with(&format!("::{name}")));
+        let taker = TAKERS
+            .iter()
+            .find(|(table, name, _)| *table == self.table && path.ends_with(&format!("::{name}")));
         taker.map(|(_, _, after)| *after)
     }
 
@@ -172,7 +192,8 @@ impl<'ast> Visit<'ast> for Finder {
 
     fn visit_local(&mut self, local: &'ast syn::Local) {
         let value = local.init.as_ref().map(|init| &*init.expr);
-        if matches!((&local.pat, value), (syn::Pat::Ident(name), Some(Expr::Closure(_))) if self.is_taker(&name.ident)) {
+        if matches!((&local.pat, value), (syn::Pat::Ident(name), Some(Expr::Closure(_))) if self.is_taker(&name.ident))
+        {
             return;
         }
         visit::visit_local(self, local);
@@ -202,8 +223,12 @@ impl<'ast> Visit<'ast> for Finder {
     }
 
     fn visit_expr_struct(&mut self, value: &'ast syn::ExprStruct) {
-        let is_holder = names(&value.path).last().is_some_and(|name| HOLDERS.contains(&name.as_str()));
-        let code = value.fields.iter().find(|field| matches!(&field.member, syn::Member::Named(name) if *name == "code"));
+        let is_holder =
+            names(&value.path).last().is_some_and(|name| HOLDERS.contains(&name.as_str()));
+        let code = value
+            .fields
+            .iter()
+            .find(|field| matches!(&field.member, syn::Member::Named(name) if *name == "code"));
         if let Some(code) = code.filter(|_| is_holder) {
             self.add(&code.expr);
         }
@@ -215,21 +240,29 @@ impl<'ast> Visit<'ast> for Finder {
     }
 }
 
-/// The codes that have no meaning or cannot be read, and the meanings of codes that no longer exist.
+/// The codes that have no meaning or cannot be read, and the meanings of codes that no longer
+/// exist.
 fn compare(workspace: &Workspace, meanings: &str) -> Vec<Violation> {
     let tables: toml::Table = meanings.parse().unwrap();
     let mut explained: BTreeSet<(&str, String)> = BTreeSet::new();
     for (table, codes) in &tables {
-        explained.extend(codes.as_table().unwrap().keys().map(|code| (table.as_str(), code.clone())));
+        explained
+            .extend(codes.as_table().unwrap().keys().map(|code| (table.as_str(), code.clone())));
     }
     let mut unused = explained.clone();
     let mut violations = Vec::new();
     for source in workspace.sources.iter().filter(|source| source.file != PASSES_ON) {
-        let Some(&(_, table)) = TABLES.iter().find(|(directory, _)| source.file.starts_with(*directory)) else { continue };
-        let mut finder = Finder { table, own_type: String::new(), known: BTreeMap::new(), found: Vec::new() };
+        let Some(&(_, table)) =
+            TABLES.iter().find(|(directory, _)| source.file.starts_with(*directory))
+        else {
+            continue;
+        };
+        let mut finder =
+            Finder { table, own_type: String::new(), known: BTreeMap::new(), found: Vec::new() };
         finder.visit_file(&source.product);
         for (line, codes) in finder.found {
-            let mut report = |what: String| violations.push(Violation::new(&source.file, line, "code", what));
+            let mut report =
+                |what: String| violations.push(Violation::new(&source.file, line, "code", what));
             let Some(codes) = codes else {
                 report("this error code cannot be read: write it as a literal, in the call or in a `let` above it".to_owned());
                 continue;
@@ -237,45 +270,92 @@ fn compare(workspace: &Workspace, meanings: &str) -> Vec<Violation> {
             for entry in codes.into_iter().map(|code| (table, code)) {
                 unused.remove(&entry);
                 if !explained.contains(&entry) {
-                    report(format!("`{}` has no meaning: add one to [{table}] in {MEANINGS}, with what to do", entry.1));
+                    report(format!(
+                        "`{}` has no meaning: add one to [{table}] in {MEANINGS}, with what to do",
+                        entry.1
+                    ));
                 }
             }
         }
     }
     for (table, code) in unused {
-        violations.push(Violation::new(MEANINGS, 1, "code", format!("no error has the code `{code}`: remove it from [{table}]")));
+        violations.push(Violation::new(
+            MEANINGS,
+            1,
+            "code",
+            format!("no error has the code `{code}`: remove it from [{table}]"),
+        ));
     }
     violations
 }
 
 pub fn unexplained(workspace: &Workspace) -> Vec<Violation> {
     let root = std::env::var("CARGO_MANIFEST_DIR").unwrap();
-    compare(workspace, &std::fs::read_to_string(std::path::Path::new(&root).join(MEANINGS)).unwrap())
+    compare(
+        workspace,
+        &std::fs::read_to_string(std::path::Path::new(&root).join(MEANINGS)).unwrap(),
+    )
 }
 
 #[test]
 fn planted_code_is_caught_until_it_has_a_meaning() {
-    let (http, cli, file) = ("src/http/src/x.rs", "src/cli/src/x.rs", "src/model/src/pipeline_file/x.rs");
+    let (http, cli, file) =
+        ("src/http/src/x.rs", "src/cli/src/x.rs", "src/model/src/pipeline_file/x.rs");
     for (table, path, text) in [
         ("api", http, r#"fn f() { Problem::new(GONE, "lost", "detail", "hint"); }"#),
-        ("api", http, r#"const C: &str = "lost"; impl Problem { fn f() { Self::new(GONE, C, d, h); } }"#),
-        ("api", http, r#"fn f() { let (s, c) = match e { A => return x, B => { (GONE, "lost") } }; Problem::new(s, c, d, h); }"#),
+        (
+            "api",
+            http,
+            r#"const C: &str = "lost"; impl Problem { fn f() { Self::new(GONE, C, d, h); } }"#,
+        ),
+        (
+            "api",
+            http,
+            r#"fn f() { let (s, c) = match e { A => return x, B => { (GONE, "lost") } }; Problem::new(s, c, d, h); }"#,
+        ),
         ("api", http, r#"fn f() { Refusal::Rejected { code: "lost".to_owned(), reason }; }"#),
-        ("api", "src/model/src/x.rs", r#"impl XRejection { fn code(&self) { match self { A => "lost", B(b) => b.code() } } }"#),
-        ("command_line", cli, r#"fn f() { select! { _ = a => return Err(Failure::new(Exit::Failed, "lost", d)) } }"#),
-        ("command_line", cli, r#"fn locally(code: &str) { Failure::new(e, code, d); } fn f() { locally(c, "lost", w); }"#),
-        ("pipeline_file", file, r#"fn f() { set.add(glob); value.report("lost", message, None); }"#),
+        (
+            "api",
+            "src/model/src/x.rs",
+            r#"impl XRejection { fn code(&self) { match self { A => "lost", B(b) => b.code() } } }"#,
+        ),
+        (
+            "command_line",
+            cli,
+            r#"fn f() { select! { _ = a => return Err(Failure::new(Exit::Failed, "lost", d)) } }"#,
+        ),
+        (
+            "command_line",
+            cli,
+            r#"fn locally(code: &str) { Failure::new(e, code, d); } fn f() { locally(c, "lost", w); }"#,
+        ),
+        (
+            "pipeline_file",
+            file,
+            r#"fn f() { set.add(glob); value.report("lost", message, None); }"#,
+        ),
     ] {
-        assert_eq!(found_in(|workspace| compare(workspace, ""), &[(path, text)]), ["code@1"], "{text}");
+        assert_eq!(
+            found_in(|workspace| compare(workspace, ""), &[(path, text)]),
+            ["code@1"],
+            "{text}"
+        );
         let meanings = format!("[{table}]\nlost = \"The thing is lost.\"");
-        assert_eq!(found_in(|workspace| compare(workspace, &meanings), &[(path, text)]), [""; 0], "{text}");
+        assert_eq!(
+            found_in(|workspace| compare(workspace, &meanings), &[(path, text)]),
+            [""; 0],
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn planted_unreadable_code_and_unused_meaning_are_caught() {
-    let hidden = "fn f() { let code = \"lost\"; }\nfn g(code: &str) { Problem::new(GONE, code, d, h); }";
-    let found =
-        found_in(|workspace| compare(workspace, "[api]\nlost = \"The thing is lost.\""), &[("src/http/src/x.rs", hidden)]);
+    let hidden =
+        "fn f() { let code = \"lost\"; }\nfn g(code: &str) { Problem::new(GONE, code, d, h); }";
+    let found = found_in(
+        |workspace| compare(workspace, "[api]\nlost = \"The thing is lost.\""),
+        &[("src/http/src/x.rs", hidden)],
+    );
     assert_eq!(found, ["code@1", "code@2"]);
 }

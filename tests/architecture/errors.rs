@@ -10,7 +10,8 @@ use crate::{
 };
 
 /// Words that end like a gerund and are none.
-const NO_GERUNDS: &[&str] = &["nothing", "something", "anything", "everything", "string", "during", "missing"];
+const NO_GERUNDS: &[&str] =
+    &["nothing", "something", "anything", "everything", "string", "during", "missing"];
 
 #[derive(Default)]
 struct Texts(Vec<(usize, String)>);
@@ -27,7 +28,10 @@ impl Visit<'_> for Texts {
 }
 
 fn is_gerund(word: &str) -> bool {
-    word.len() > 4 && word.ends_with("ing") && word.bytes().all(|byte| byte.is_ascii_lowercase()) && !NO_GERUNDS.contains(&word)
+    word.len() > 4
+        && word.ends_with("ing")
+        && word.bytes().all(|byte| byte.is_ascii_lowercase())
+        && !NO_GERUNDS.contains(&word)
 }
 
 pub fn gerunds(workspace: &Workspace) -> Vec<Violation> {
@@ -38,7 +42,9 @@ pub fn gerunds(workspace: &Workspace) -> Vec<Violation> {
         for (line, text) in texts.0 {
             let first = text.split(' ').next().unwrap_or_default();
             if is_gerund(first) {
-                let what = format!("an error begins with `{first}`: write `failed to VERB OBJECT`, the cause and the way out");
+                let what = format!(
+                    "an error begins with `{first}`: write `failed to VERB OBJECT`, the cause and the way out"
+                );
                 violations.push(Violation::new(&source.file, line, "gerund", what));
             }
         }
@@ -54,7 +60,11 @@ fn planted_texts_that_begin_with_a_gerund_are_caught() {
         &[
             (file, "enum E {\n    #[error(\"reading {0}\")]\n    Read(u8),\n}", &["gerund@3"]),
             (file, "#[error(\"waiting for the log\")]\nstruct E;", &["gerund@2"]),
-            (file, "enum E {\n    #[error(\n        \"signaling {}\", .0.display()\n    )]\n    Signal(u8),\n}", &["gerund@3"]),
+            (
+                file,
+                "enum E {\n    #[error(\n        \"signaling {}\", .0.display()\n    )]\n    Signal(u8),\n}",
+                &["gerund@3"],
+            ),
         ],
     );
 }
@@ -70,7 +80,11 @@ fn texts_that_say_what_failed_pass() {
                 "enum E {\n    #[error(\"failed to read {0}\")]\n    Read(u8),\n    #[error(transparent)]\n    Other(F),\n}",
                 &[],
             ),
-            (file, "enum E {\n    #[error(\"nothing was received\")]\n    Empty,\n    #[error(\"{0}\")]\n    Text(u8),\n}", &[]),
+            (
+                file,
+                "enum E {\n    #[error(\"nothing was received\")]\n    Empty,\n    #[error(\"{0}\")]\n    Text(u8),\n}",
+                &[],
+            ),
             (file, "#[cfg(test)]\nmod tests {\n    #[error(\"reading\")]\n    struct E;\n}", &[]),
         ],
     );

@@ -1,4 +1,5 @@
-//! Kinds of events are written as `EventKind` everywhere; one table in `model` renders them as text.
+//! Kinds of events are written as `EventKind` everywhere; one table in `model` renders them as
+//! text.
 //!
 //! It must not know the kinds: a literal of their shape is enough.
 
@@ -34,20 +35,25 @@ const NOUNS: &[&str] = &[
 ];
 
 /// Ends of file names, which have the shape of an event's kind: `cluster.toml`.
-const FILE_ENDS: &[&str] =
-    &["db", "js", "json", "lock", "log", "md", "pid", "rs", "service", "sh", "sock", "tmp", "toml", "txt", "zst"];
+const FILE_ENDS: &[&str] = &[
+    "db", "js", "json", "lock", "log", "md", "pid", "rs", "service", "sh", "sock", "tmp", "toml",
+    "txt", "zst",
+];
 
-/// Modules of `model` that may write kinds as text: the table, and the pipeline file, whose keys look alike (`build.image`).
+/// Modules of `model` that may write kinds as text: the table, and the pipeline file, whose keys
+/// look alike (`build.image`).
 const EXEMPT: &[&str] = &["event", "event_kind", "pipeline_file"];
 
 pub fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for source in workspace.sources.iter().filter(|source| source.is_in_src() && !is_exempt(source)) {
+    for source in workspace.sources.iter().filter(|source| source.is_in_src() && !is_exempt(source))
+    {
         let mut finder = Finder(Vec::new());
         finder.visit_file(&source.product);
         for (line, text) in finder.0.iter().filter(|(_, text)| is_kind(text)) {
-            let what =
-                format!("\"{text}\" is an event's kind as text: use `EventKind`, which is rendered in `model::event` alone");
+            let what = format!(
+                "\"{text}\" is an event's kind as text: use `EventKind`, which is rendered in `model::event` alone"
+            );
             violations.push(Violation::new(&source.file, *line, "event", what));
         }
     }
@@ -55,7 +61,8 @@ pub fn literal_kinds(workspace: &Workspace) -> Vec<Violation> {
 }
 
 fn is_exempt(source: &Source) -> bool {
-    source.crate_name == "model" && source.module.iter().any(|module| EXEMPT.contains(&module.as_str()))
+    source.crate_name == "model"
+        && source.module.iter().any(|module| EXEMPT.contains(&module.as_str()))
 }
 
 fn is_kind(text: &str) -> bool {
@@ -99,9 +106,17 @@ fn planted_event_kinds_are_caught() {
         literal_kinds,
         &[
             ("src/actors/src/x.rs", "fn f() { on(\"build.state\"); }", &["event@2"]),
-            ("src/http/src/x.rs", "fn f() { matches!(kind, \"rollout.cancel_requested\"); }", &["event@2"]),
+            (
+                "src/http/src/x.rs",
+                "fn f() { matches!(kind, \"rollout.cancel_requested\"); }",
+                &["event@2"],
+            ),
             ("src/model/src/build/apply.rs", "const KIND: &str = \"build.state\";", &["event@2"]),
-            ("src/cli/src/x.rs", "fn f() {\n    match k {\n        \"target.joined\" => {}\n    }\n}", &["event@4"]),
+            (
+                "src/cli/src/x.rs",
+                "fn f() {\n    match k {\n        \"target.joined\" => {}\n    }\n}",
+                &["event@4"],
+            ),
         ],
     );
 }
@@ -111,11 +126,23 @@ fn other_text_of_that_shape_passes() {
     assert_each(
         literal_kinds,
         &[
-            ("src/actors/src/x.rs", "fn f() { read(\"cluster.toml\"); read(\"build.rs\"); ask(\"example.org\"); }", &[]),
-            ("src/actors/src/x.rs", "fn f() { \"build.State\"; \"build. state\"; \"the build.state\"; \"build.\"; }", &[]),
+            (
+                "src/actors/src/x.rs",
+                "fn f() { read(\"cluster.toml\"); read(\"build.rs\"); ask(\"example.org\"); }",
+                &[],
+            ),
+            (
+                "src/actors/src/x.rs",
+                "fn f() { \"build.State\"; \"build. state\"; \"the build.state\"; \"build.\"; }",
+                &[],
+            ),
             ("src/model/src/event.rs", "fn f() { \"build.state\"; }", &[]),
             ("src/model/src/pipeline_file/check.rs", "fn f() { \"build.image\"; }", &[]),
-            ("src/actors/src/x.rs", "/// build.state\n#[cfg(test)]\nmod tests { fn f() { \"build.state\"; } }", &[]),
+            (
+                "src/actors/src/x.rs",
+                "/// build.state\n#[cfg(test)]\nmod tests { fn f() { \"build.state\"; } }",
+                &[],
+            ),
         ],
     );
 }

@@ -1,4 +1,5 @@
-//! A file is about one thing, says so in its head, and is short enough to be read at once. Nothing else lies beside it.
+//! A file is about one thing, says so in its head, and is short enough to be read at once. Nothing
+//! else lies beside it.
 //!
 //! It must not know what the head says; comments.rs judges the language.
 
@@ -7,13 +8,23 @@ use crate::{
     workspace::Workspace,
 };
 
-const LINES_WARN: usize = 500;
-const LINES_MAX: usize = 600;
+const LINES_WARN: usize = 700;
+const LINES_MAX: usize = 800;
+
+/// The width of code, as in rustfmt.toml. rustfmt does not wrap comments.
+const COLUMNS_MAX: usize = 100;
 
 pub fn heads(workspace: &Workspace) -> Vec<Violation> {
     let headless = workspace.sources.iter().filter(|source| !source.text.starts_with("//!"));
     headless
-        .map(|source| Violation::new(&source.file, 1, "head", "begin with `//!`: what the file is for and what it must not know"))
+        .map(|source| {
+            Violation::new(
+                &source.file,
+                1,
+                "head",
+                "begin with `//!`: what the file is for and what it must not know",
+            )
+        })
         .collect()
 }
 
@@ -22,7 +33,8 @@ pub fn lengths(workspace: &Workspace) -> Vec<Violation> {
     for source in workspace.sources.iter().filter(|source| !source.is_test) {
         let lines = source.text.lines().count();
         if lines > LINES_MAX {
-            let what = format!("{lines} lines, at most {LINES_MAX}: split it; a file is about one thing");
+            let what =
+                format!("{lines} lines, at most {LINES_MAX}: split it; a file is about one thing");
             violations.push(Violation::new(&source.file, lines, "length", what));
         } else if lines > LINES_WARN {
             println!("warning: {} has {lines} lines; over {LINES_MAX} it fails", source.file);
@@ -31,31 +43,72 @@ pub fn lengths(workspace: &Workspace) -> Vec<Violation> {
     violations
 }
 
+/// Finds comments that are too wide. Rows of tables cannot be wrapped, so they may be wider.
+pub fn wide_comments(workspace: &Workspace) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for source in &workspace.sources {
+        for (at, line) in source.text.lines().enumerate() {
+            let is_prose = line.trim_start().starts_with("//") && !line.ends_with('|');
+            if is_prose && line.chars().count() > COLUMNS_MAX {
+                let what = format!("wrap this comment at {COLUMNS_MAX} columns");
+                violations.push(Violation::new(&source.file, at + 1, "width", what));
+            }
+        }
+    }
+    violations
+}
+
 pub fn strays(workspace: &Workspace) -> Vec<Violation> {
     let strays = workspace.strays.iter().filter(|file| file.starts_with("src/"));
-    strays.map(|file| Violation::new(file, 1, "stray", "is neither source nor data of a test: delete it")).collect()
+    strays
+        .map(|file| {
+            Violation::new(file, 1, "stray", "is neither source nor data of a test: delete it")
+        })
+        .collect()
+}
+
+#[test]
+fn planted_wide_comment_is_caught() {
+    let text = format!("//! {}\n//! {}\n", "a".repeat(96), "a".repeat(97));
+    assert_eq!(found_in(wide_comments, &[("src/raft/src/x.rs", &text)]), ["width@2"]);
 }
 
 #[test]
 fn planted_leftover_of_an_editor_is_caught() {
-    let files = [("src/raft/src/log.rs.orig", ""), ("src/raft/src/golden.txt", ""), ("benches/peers/run.sh", "")];
+    let files = [
+        ("src/raft/src/log.rs.orig", ""),
+        ("src/raft/src/golden.txt", ""),
+        ("benches/peers/run.sh", ""),
+    ];
     assert_eq!(found_in(strays, &files), ["stray@1"]);
 }
 
 #[test]
 fn planted_files_without_head_or_too_long_are_caught() {
     assert_eq!(found_in(heads, &[("src/raft/src/x.rs", "use std::fmt;\n")]), ["head@1"]);
-    assert_eq!(found_in(heads, &[("src/raft/tests/x.rs", "/// No head.\nfn f() {}\n")]), ["head@1"]);
+    assert_eq!(
+        found_in(heads, &[("src/raft/tests/x.rs", "/// No head.\nfn f() {}\n")]),
+        ["head@1"]
+    );
     let long = format!("//! A file.\n{}", "// line\n".repeat(LINES_MAX));
-    assert_eq!(found_in(lengths, &[("src/raft/src/x.rs", &long)]), [format!("length@{}", LINES_MAX + 1)]);
+    assert_eq!(
+        found_in(lengths, &[("src/raft/src/x.rs", &long)]),
+        [format!("length@{}", LINES_MAX + 1)]
+    );
 }
 
 #[test]
 fn short_files_and_long_tests_pass() {
     let long = "//! Tests.\n".repeat(LINES_MAX);
     let log = ("src/raft/src/log.rs", "//! The log.\n#[cfg(test)]\nmod tests;\n");
-    assert_eq!(found_in(lengths, &[log, ("src/raft/src/log/tests.rs", &long[..long.len() - 11])]), [""; 0]);
+    assert_eq!(
+        found_in(lengths, &[log, ("src/raft/src/log/tests.rs", &long[..long.len() - 11])]),
+        [""; 0]
+    );
     assert_eq!(found_in(lengths, &[log, ("src/raft/src/log/tests.rs", &long.repeat(2))]), [""; 0]);
-    assert_eq!(found_in(lengths, &[("src/raft/src/log/tests.rs", &long.repeat(2))]), [format!("length@{}", 2 * LINES_MAX)]);
+    assert_eq!(
+        found_in(lengths, &[("src/raft/src/log/tests.rs", &long.repeat(2))]),
+        [format!("length@{}", 2 * LINES_MAX)]
+    );
     assert_eq!(found_in(heads, &[log]), [""; 0]);
 }

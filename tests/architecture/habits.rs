@@ -1,4 +1,5 @@
-//! Habits of product code that clippy does not keep everywhere, macros included: no `unwrap`, no `todo!`, no unbounded channel.
+//! Habits of product code that clippy does not keep everywhere, macros included: no `unwrap`, no
+//! `todo!`, no unbounded channel.
 //!
 //! It must not know what the code does.
 
@@ -14,27 +15,43 @@ pub fn syntax(workspace: &Workspace) -> Vec<Violation> {
 
 pub fn unwraps(workspace: &Workspace) -> Vec<Violation> {
     over_product_code(workspace, "unwrap", |walk| {
-        let called = walk.bare_calls.iter().filter(|call| call.names == ["unwrap"]).map(|call| call.line);
+        let called =
+            walk.bare_calls.iter().filter(|call| call.names == ["unwrap"]).map(|call| call.line);
         let named = walk.mentions.iter().filter(|mention| {
             let names: Vec<&str> = mention.names.iter().map(String::as_str).collect();
             names.ends_with(&["Option", "unwrap"]) || names.ends_with(&["Result", "unwrap"])
         });
         let what = "`unwrap` outside tests: return an error that says what was tried, on what, and the way out";
-        called.chain(named.map(|mention| mention.line)).map(|line| (line, what.to_owned())).collect()
+        called
+            .chain(named.map(|mention| mention.line))
+            .map(|line| (line, what.to_owned()))
+            .collect()
     })
 }
 
 pub fn unfinished(workspace: &Workspace) -> Vec<Violation> {
     over_product_code(workspace, "todo", |walk| {
-        let macros = walk.macros.iter().filter(|(name, _)| ["todo", "unimplemented"].contains(&name.as_str()));
-        macros.map(|(name, line)| (*line, format!("`{name}!` outside tests: write it, or leave the feature out"))).collect()
+        let macros = walk
+            .macros
+            .iter()
+            .filter(|(name, _)| ["todo", "unimplemented"].contains(&name.as_str()));
+        macros
+            .map(|(name, line)| {
+                (*line, format!("`{name}!` outside tests: write it, or leave the feature out"))
+            })
+            .collect()
     })
 }
 
 pub fn unbounded_channels(workspace: &Workspace) -> Vec<Violation> {
     over_product_code(workspace, "bounded", |walk| {
-        let named = walk.mentions.iter().filter(|mention| is_unbounded_path(mention)).map(|mention| mention.line);
-        let called = walk.bare_calls.iter().filter(|call| is_std_channel(call)).map(|call| call.line);
+        let named = walk
+            .mentions
+            .iter()
+            .filter(|mention| is_unbounded_path(mention))
+            .map(|mention| mention.line);
+        let called =
+            walk.bare_calls.iter().filter(|call| is_std_channel(call)).map(|call| call.line);
         let what = "an unbounded channel: give it a capacity, and say what happens when it is full";
         named.chain(called).map(|line| (line, what.to_owned())).collect()
     })
@@ -56,11 +73,17 @@ fn is_std_channel(call: &BareCall) -> bool {
 }
 
 /// Reports, of each file, the lines that `find` names.
-fn over_product_code(workspace: &Workspace, rule: &'static str, find: impl Fn(&Walk) -> Vec<(usize, String)>) -> Vec<Violation> {
+fn over_product_code(
+    workspace: &Workspace,
+    rule: &'static str,
+    find: impl Fn(&Walk) -> Vec<(usize, String)>,
+) -> Vec<Violation> {
     let mut violations = Vec::new();
     for source in &workspace.sources {
         let found = find(&Walk::of(&source.product));
-        violations.extend(found.into_iter().map(|(line, what)| Violation::new(&source.file, line, rule, what)));
+        violations.extend(
+            found.into_iter().map(|(line, what)| Violation::new(&source.file, line, rule, what)),
+        );
     }
     sorted(violations)
 }
@@ -68,7 +91,10 @@ fn over_product_code(workspace: &Workspace, rule: &'static str, find: impl Fn(&W
 /// All rules of this file.
 #[cfg(test)]
 fn habits(workspace: &Workspace) -> Vec<Violation> {
-    [syntax, unwraps, unfinished, unbounded_channels].iter().flat_map(|rule| rule(workspace)).collect()
+    [syntax, unwraps, unfinished, unbounded_channels]
+        .iter()
+        .flat_map(|rule| rule(workspace))
+        .collect()
 }
 
 #[test]
@@ -84,7 +110,11 @@ fn planted_habits_are_caught() {
             ("xtask/src/x.rs", "fn f() { g().unwrap(); }", &["unwrap@2"]),
             (file, "fn f() { todo!() }", &["todo@2"]),
             (file, "fn f() { vec![unimplemented!()] }", &["todo@2"]),
-            (file, "use tokio::sync::mpsc;\nfn f() { mpsc::unbounded_channel::<u8>(); }", &["bounded@3"]),
+            (
+                file,
+                "use tokio::sync::mpsc;\nfn f() { mpsc::unbounded_channel::<u8>(); }",
+                &["bounded@3"],
+            ),
             (file, "use tokio::sync::mpsc::{self, unbounded_channel};", &["bounded@2"]),
             (file, "fn f() { futures::channel::mpsc::unbounded::<u8>(); }", &["bounded@2"]),
             (file, "use std::sync::mpsc;\nfn f() { mpsc::channel::<u8>(); }", &["bounded@3"]),
@@ -100,9 +130,21 @@ fn good_habits_pass() {
         habits,
         &[
             ("src/agent/src/x.rs", "fn f() { g().unwrap_or_default(); tokio::spawn(h()); }", &[]),
-            ("src/agent/src/x.rs", "fn f() { let (a, b) = tokio::sync::mpsc::channel::<u8>(16); }", &[]),
-            ("src/raft/src/x.rs", "#[cfg(test)]\nmod tests { use rocksdb::DB; fn f() { g().unwrap(); todo!(); } }", &[]),
-            ("src/raft/src/x.rs", "impl S { #[cfg(any(test, feature = \"testing\"))]\nfn f() { g().unwrap(); } }", &[]),
+            (
+                "src/agent/src/x.rs",
+                "fn f() { let (a, b) = tokio::sync::mpsc::channel::<u8>(16); }",
+                &[],
+            ),
+            (
+                "src/raft/src/x.rs",
+                "#[cfg(test)]\nmod tests { use rocksdb::DB; fn f() { g().unwrap(); todo!(); } }",
+                &[],
+            ),
+            (
+                "src/raft/src/x.rs",
+                "impl S { #[cfg(any(test, feature = \"testing\"))]\nfn f() { g().unwrap(); } }",
+                &[],
+            ),
             ("src/raft/tests/x.rs", "fn f() { g().unwrap(); }", &[]),
         ],
     );

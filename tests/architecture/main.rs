@@ -1,8 +1,9 @@
-//! Reads the manifests and the source of the workspace and holds them to the rules of the house: who may import whom,
-//! what a pure crate may not know, and the habits and the language that a compiler does not enforce.
+//! Reads the manifests and the source of the workspace and holds them to the rules of the house:
+//! who may import whom, what a pure crate may not know, and the habits and the language that a
+//! compiler does not enforce.
 //!
-//! It must not know what the crates do. docs/internals/architecture.md explains the rules. Beside each rule stand planted
-//! violations that it must catch and legal code that it must pass.
+//! It must not know what the crates do. docs/internals/architecture.md explains the rules. Beside
+//! each rule stand planted violations that it must catch and legal code that it must pass.
 
 #![allow(clippy::unwrap_used)]
 
@@ -30,7 +31,8 @@ mod workspace;
 use violation::{Violation, fail_with, sorted};
 use workspace::Workspace;
 
-/// The rules that read source. One test applies them all, since parsing takes longer than any of them.
+/// The rules that read source. One test applies them all, since parsing takes longer than any of
+/// them.
 const SOURCE_RULES: &[fn(&Workspace) -> Vec<Violation>] = &[
     circles::circles,
     comments::help,
@@ -41,6 +43,7 @@ const SOURCE_RULES: &[fn(&Workspace) -> Vec<Violation>] = &[
     events::literal_kinds,
     files::heads,
     files::lengths,
+    files::wide_comments,
     files::strays,
     habits::syntax,
     habits::unbounded_channels,

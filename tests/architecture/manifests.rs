@@ -1,14 +1,16 @@
-//! The walls between crates, read from the manifests: who may import whom, the one home of a third-party name, and
-//! versions and lints that stand once, in the root manifest.
+//! The walls between crates, read from the manifests: who may import whom, the one home of a
+//! third-party name, and versions and lints that stand once, in the root manifest.
 //!
-//! It must not know what the crates do; the compiler sees to it that code uses only what its manifest names.
+//! It must not know what the crates do; the compiler sees to it that code uses only what its
+//! manifest names.
 
 use crate::{
     violation::{Violation, enforce_manifests},
     workspace::{LEAVES, Manifest, ROOT, Workspace},
 };
 
-/// Who may import whom, in product code and in tests. A folder of `src/` that is not listed here has no place yet.
+/// Who may import whom, in product code and in tests. A folder of `src/` that is not listed here
+/// has no place yet.
 pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("model", &["analysis"]),
     ("system", &[]),
@@ -30,7 +32,21 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("agent", &["model", "security", "session", "artifacts", "distribution", "sandbox", "system"]),
     ("gateway", &["model", "analysis", "security", "session", "artifacts", "system"]),
     ("integrations", &["model", "security", "system"]),
-    ("actors", &["model", "analysis", "peers", "raft", "projections", "artifacts", "git", "repositories", "security", "system"]),
+    (
+        "actors",
+        &[
+            "model",
+            "analysis",
+            "peers",
+            "raft",
+            "projections",
+            "artifacts",
+            "git",
+            "repositories",
+            "security",
+            "system",
+        ],
+    ),
     (
         "http",
         &[
@@ -52,10 +68,12 @@ pub const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("cli", &["model", "api", "analysis", "security", "system"]),
 ];
 
-/// Crates outside `src/` that import nothing of ours. The binary, benchmarks and the load generator wire everything.
+/// Crates outside `src/` that import nothing of ours. The binary, benchmarks and the load generator
+/// wire everything.
 const IMPORT_NOTHING: &[&str] = &["xtask"];
 
-/// Third-party packages (by how their names begin) and the one crate whose product code may name them.
+/// Third-party packages (by how their names begin) and the one crate whose product code may name
+/// them.
 const HOMES: &[(&str, &str)] = &[
     ("openraft", "raft"),
     ("rocksdb", "storage"),
@@ -107,12 +125,15 @@ pub fn product_dependencies(manifest: &Manifest, workspace: &Workspace) -> Vec<D
 
 fn dependencies(manifest: &Manifest, workspace: &Workspace) -> Vec<Dependency> {
     let targets = manifest.toml.get("target").and_then(toml::Value::as_table);
-    let tables = targets.into_iter().flat_map(toml::Table::values).filter_map(toml::Value::as_table);
+    let tables =
+        targets.into_iter().flat_map(toml::Table::values).filter_map(toml::Value::as_table);
     let mut found = Vec::new();
     for table in [&manifest.toml].into_iter().chain(tables) {
-        for (section, kind) in
-            [("dependencies", Kind::Product), ("build-dependencies", Kind::Product), ("dev-dependencies", Kind::Test)]
-        {
+        for (section, kind) in [
+            ("dependencies", Kind::Product),
+            ("build-dependencies", Kind::Product),
+            ("dev-dependencies", Kind::Test),
+        ] {
             let entries = table.get(section).and_then(toml::Value::as_table);
             for (key, value) in entries.into_iter().flatten() {
                 found.push(dependency(manifest, workspace, section, kind, key, value));
@@ -130,24 +151,34 @@ fn dependency(
     key: &str,
     value: &toml::Value,
 ) -> Dependency {
-    let text_of = |value: &toml::Value, name: &str| value.get(name).and_then(toml::Value::as_str).map(str::to_owned);
+    let text_of = |value: &toml::Value, name: &str| {
+        value.get(name).and_then(toml::Value::as_str).map(str::to_owned)
+    };
     let inherited = workspace
         .manifest_of(ROOT)
         .and_then(|root| root.toml.get("workspace")?.get("dependencies")?.get(key))
         .and_then(|entry| text_of(entry, "package"));
     let features = value.get("features").and_then(toml::Value::as_array);
-    let says_itself =
-        if value.is_str() { Some("version") } else { ORIGINS.iter().copied().find(|origin| value.get(origin).is_some()) };
+    let says_itself = if value.is_str() {
+        Some("version")
+    } else {
+        ORIGINS.iter().copied().find(|origin| value.get(origin).is_some())
+    };
     Dependency {
         kind,
         package: text_of(value, "package").or(inherited).unwrap_or_else(|| key.to_owned()),
-        features: features.into_iter().flatten().filter_map(|feature| feature.as_str().map(str::to_owned)).collect(),
+        features: features
+            .into_iter()
+            .flatten()
+            .filter_map(|feature| feature.as_str().map(str::to_owned))
+            .collect(),
         line: line_of(&manifest.text, section, key),
         says_itself,
     }
 }
 
-/// The line of a key in a section, for messages; the section's, or the first, where it is written in another way.
+/// The line of a key in a section, for messages; the section's, or the first, where it is written
+/// in another way.
 fn line_of(text: &str, section: &str, key: &str) -> usize {
     let mut within = section.is_empty();
     let mut best = 1;
@@ -192,16 +223,26 @@ pub fn arrows(workspace: &Workspace) -> Vec<Violation> {
         let allowed = allowed(name);
         for dependency in dependencies(manifest, workspace) {
             let Some(target) = dependency.package.strip_prefix("swell-") else { continue };
-            let mut report = |what| violations.push(Violation::new(&manifest.file, dependency.line, "arrow", what));
+            let mut report = |what| {
+                violations.push(Violation::new(&manifest.file, dependency.line, "arrow", what))
+            };
             if !allowed.contains(&target) {
-                let may = if allowed.is_empty() { "nothing of ours".to_owned() } else { allowed.join(", ") };
+                let may = if allowed.is_empty() {
+                    "nothing of ours".to_owned()
+                } else {
+                    allowed.join(", ")
+                };
                 report(format!(
                     "`{name}` may not import `{target}` (it may import {may}): let the binary hand it in through a trait of \
                      `model::interfaces`, or move what is shared to `model`; a test that needs both belongs in tests/"
                 ));
             }
-            if dependency.kind == Kind::Product && dependency.features.iter().any(|feature| feature == TESTING) {
-                report(format!("test support of `{target}` in product code: name the feature `{TESTING}` in [dev-dependencies]"));
+            if dependency.kind == Kind::Product
+                && dependency.features.iter().any(|feature| feature == TESTING)
+            {
+                report(format!(
+                    "test support of `{target}` in product code: name the feature `{TESTING}` in [dev-dependencies]"
+                ));
             }
         }
     }
@@ -212,7 +253,9 @@ pub fn places(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (name, file) in &workspace.crates {
         if workspace.manifest_of(name).is_none() {
-            let what = format!("`{name}` has no manifest: a folder of src/ is a crate, with its Cargo.toml and src/lib.rs");
+            let what = format!(
+                "`{name}` has no manifest: a folder of src/ is a crate, with its Cargo.toml and src/lib.rs"
+            );
             violations.push(Violation::new(file, 1, "place", what));
         }
     }
@@ -227,10 +270,18 @@ pub fn places(workspace: &Workspace) -> Vec<Violation> {
             );
             violations.push(Violation::new(&manifest.file, 1, "place", what));
         }
-        let package = manifest.toml.get("package").and_then(|package| package.get("name")?.as_str());
+        let package =
+            manifest.toml.get("package").and_then(|package| package.get("name")?.as_str());
         if package != Some(format!("swell-{name}").as_str()) {
-            let what = format!("the crate in src/{name} is named `swell-{name}`, so that its folder is found by its name");
-            violations.push(Violation::new(&manifest.file, line_of(&manifest.text, "package", "name"), "place", what));
+            let what = format!(
+                "the crate in src/{name} is named `swell-{name}`, so that its folder is found by its name"
+            );
+            violations.push(Violation::new(
+                &manifest.file,
+                line_of(&manifest.text, "package", "name"),
+                "place",
+                what,
+            ));
         }
     }
     violations
@@ -262,16 +313,20 @@ fn is_package_of(name: &str, family: &str) -> bool {
 pub fn inheritance(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
     for manifest in &workspace.manifests {
-        let mut report = |line, what| violations.push(Violation::new(&manifest.file, line, "inherit", what));
+        let mut report =
+            |line, what| violations.push(Violation::new(&manifest.file, line, "inherit", what));
         for key in INHERITED {
             let value = manifest.toml.get("package").and_then(|package| package.get(key));
             if !value.is_some_and(is_inherited) {
-                let what = format!("write `{key}.workspace = true`: it stands once, in the root manifest");
+                let what =
+                    format!("write `{key}.workspace = true`: it stands once, in the root manifest");
                 report(line_of(&manifest.text, "package", key), what);
             }
         }
         if !manifest.toml.get("lints").is_some_and(is_inherited) {
-            let what = "write `[lints]` with `workspace = true`: lints stand once, in the root manifest".to_owned();
+            let what =
+                "write `[lints]` with `workspace = true`: lints stand once, in the root manifest"
+                    .to_owned();
             report(line_of(&manifest.text, "lints", "workspace"), what);
         }
         for dependency in dependencies(manifest, workspace) {
@@ -296,31 +351,46 @@ fn is_inherited(value: &toml::Value) -> bool {
 pub fn documentation(workspace: &Workspace, text: &str) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut report = |line, what| violations.push(Violation::new(DOCUMENT, line, "table", what));
-    let mut missing: Vec<&str> = workspace.crates.keys().map(String::as_str).filter(|name| !is_wiring(name)).collect();
+    let mut missing: Vec<&str> =
+        workspace.crates.keys().map(String::as_str).filter(|name| !is_wiring(name)).collect();
     for (at, line) in text.lines().enumerate() {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
         let [_, folder, _, imports, _] = cells[..] else { continue };
-        let Some(name) = folder.strip_prefix("`src/").and_then(|rest| rest.strip_suffix("/`")) else { continue };
+        let Some(name) = folder.strip_prefix("`src/").and_then(|rest| rest.strip_suffix("/`"))
+        else {
+            continue;
+        };
         if name.contains('`') {
             continue;
         }
         missing.retain(|other| *other != name);
-        let mut documented: Vec<&str> = imports.split(", ").filter(|import| *import != "nothing of ours").collect();
+        let mut documented: Vec<&str> =
+            imports.split(", ").filter(|import| *import != "nothing of ours").collect();
         let mut allowed = allowed(name);
         // Crates that are planned stand in one table, in both or in none.
-        let is_planned =
-            |import: &str| MAY_IMPORT.iter().any(|(row, _)| *row == import) && !workspace.crates.contains_key(import);
+        let is_planned = |import: &str| {
+            MAY_IMPORT.iter().any(|(row, _)| *row == import)
+                && !workspace.crates.contains_key(import)
+        };
         documented.retain(|import| !is_planned(import));
         allowed.retain(|import| workspace.crates.contains_key(*import));
         documented.sort_unstable();
         allowed.sort_unstable();
         if documented != allowed {
-            let what = format!("`{name}` may import {}: write it in the last column, or change MAY_IMPORT", allowed.join(", "));
+            let what = format!(
+                "`{name}` may import {}: write it in the last column, or change MAY_IMPORT",
+                allowed.join(", ")
+            );
             report(at + 1, what);
         }
     }
     for name in missing {
-        report(1, format!("`src/{name}/` has no row in the table of crates: say what it is for and what it may import"));
+        report(
+            1,
+            format!(
+                "`src/{name}/` has no row in the table of crates: say what it is for and what it may import"
+            ),
+        );
     }
     violations
 }

@@ -1,7 +1,8 @@
-//! The documents lead somewhere: each path and each module that docs/internals/architecture.md, CONTRIBUTING.md, the decisions and the heads of files
-//! name in back quotes exists.
+//! The documents lead somewhere: each path and each module that docs/internals/architecture.md,
+//! CONTRIBUTING.md, the decisions and the heads of files name in back quotes exists.
 //!
-//! It must not know what the documents say. Only spans of code are read: prose may speak of what is gone.
+//! It must not know what the documents say. Only spans of code are read: prose may speak of what is
+//! gone.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,10 +18,12 @@ use crate::{
 };
 
 /// Folders that a path begins with.
-const FOLDERS: &[&str] = &["src", "tests", "docs", "config", "examples", "xtask", "benches", "loadgen"];
+const FOLDERS: &[&str] =
+    &["src", "tests", "docs", "config", "examples", "xtask", "benches", "loadgen"];
 
 /// Documents of the whole repository, where they are.
-const DOCUMENTS: &[&str] = &["docs/internals/architecture.md", "docs/internals/testing.md", "CONTRIBUTING.md"];
+const DOCUMENTS: &[&str] =
+    &["docs/internals/architecture.md", "docs/internals/testing.md", "CONTRIBUTING.md"];
 
 /// Where decisions are recorded.
 const DECISIONS: &str = "docs/adr";
@@ -37,12 +40,17 @@ impl Map {
     fn of_this_repository() -> Self {
         let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
         let mut map = Self { paths: BTreeSet::new(), documents: Vec::new() };
-        let mut folders: Vec<PathBuf> = FOLDERS.iter().map(|folder| root.join(folder)).filter(|folder| folder.is_dir()).collect();
+        let mut folders: Vec<PathBuf> = FOLDERS
+            .iter()
+            .map(|folder| root.join(folder))
+            .filter(|folder| folder.is_dir())
+            .collect();
         while let Some(folder) = folders.pop() {
             map.paths.insert(within(&root, &folder));
             for entry in fs::read_dir(&folder).unwrap() {
                 let path = entry.unwrap().path();
-                let is_output = path.ends_with("node_modules") || path.join("CACHEDIR.TAG").exists();
+                let is_output =
+                    path.ends_with("node_modules") || path.join("CACHEDIR.TAG").exists();
                 if path.is_dir() {
                     folders.extend((!is_output).then_some(path));
                 } else {
@@ -50,14 +58,19 @@ impl Map {
                 }
             }
         }
-        let decisions = map.paths.iter().filter(|path| path.starts_with(DECISIONS) && path.ends_with(".md"));
+        let decisions =
+            map.paths.iter().filter(|path| path.starts_with(DECISIONS) && path.ends_with(".md"));
         let named = decisions.cloned().chain(DOCUMENTS.iter().map(|name| (*name).to_owned()));
         let named: Vec<String> = named.filter(|name| root.join(name).is_file()).collect();
-        map.documents = named.into_iter().map(|name| (name.clone(), fs::read_to_string(root.join(&name)).unwrap())).collect();
+        map.documents = named
+            .into_iter()
+            .map(|name| (name.clone(), fs::read_to_string(root.join(&name)).unwrap()))
+            .collect();
         map
     }
 
-    /// Whether a path is there. A part that is written in capitals, such as `NAME.rs`, stands for any name.
+    /// Whether a path is there. A part that is written in capitals, such as `NAME.rs`, stands for
+    /// any name.
     fn has(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');
         if self.paths.contains(path) {
@@ -67,7 +80,8 @@ impl Map {
         wanted.iter().any(|part| is_wildcard(part))
             && self.paths.iter().any(|path| {
                 let parts: Vec<&str> = path.split('/').collect();
-                parts.len() == wanted.len() && parts.iter().zip(&wanted).all(|(part, wanted)| matches(part, wanted))
+                parts.len() == wanted.len()
+                    && parts.iter().zip(&wanted).all(|(part, wanted)| matches(part, wanted))
             })
     }
 }
@@ -86,7 +100,8 @@ fn is_wildcard(part: &str) -> bool {
 }
 
 fn matches(part: &str, wanted: &str) -> bool {
-    part == wanted || (is_wildcard(wanted) && stem_and_extension(part).1 == stem_and_extension(wanted).1)
+    part == wanted
+        || (is_wildcard(wanted) && stem_and_extension(part).1 == stem_and_extension(wanted).1)
 }
 
 /// Spans in back quotes with the numbers of their lines. Fenced blocks are left out.
@@ -104,13 +119,20 @@ fn spans(text: &str) -> Vec<(usize, &str)> {
 
 /// The lines of a file's head.
 fn head(source: &Source) -> String {
-    source.text.lines().take_while(|line| line.starts_with("//!")).map(|line| format!("{line}\n")).collect()
+    source
+        .text
+        .lines()
+        .take_while(|line| line.starts_with("//!"))
+        .map(|line| format!("{line}\n"))
+        .collect()
 }
 
 /// A path of modules: `model::rollout::decide`, without what follows its names.
 fn module_path(span: &str) -> Option<Vec<String>> {
     let span = span.strip_suffix("()").unwrap_or(span);
-    let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_name = |name: &str| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
     let names: Vec<String> = span.split("::").map(str::to_owned).collect();
     (names.len() > 1 && names.iter().all(|name| is_name(name))).then_some(names)
 }
@@ -127,11 +149,12 @@ impl<'a> Crates<'a> {
         Self(files.into_iter().map(|(name, files)| (name, Modules::of(&files))).collect())
     }
 
-    /// Whether a path leads to a module or an item, where it begins with one of our crates or, in the head of a source, says where it begins.
-    /// Nothing for other paths.
+    /// Whether a path leads to a module or an item, where it begins with one of our crates or, in
+    /// the head of a source, says where it begins. Nothing for other paths.
     fn leads_somewhere(&self, source: Option<&Source>, names: &[String]) -> Option<bool> {
         let first = names[0].strip_prefix("swell_").unwrap_or(&names[0]);
-        let of_source = source.and_then(|source| Some((source, self.0.get(source.crate_name.as_str())?)));
+        let of_source =
+            source.and_then(|source| Some((source, self.0.get(source.crate_name.as_str())?)));
         match (first, of_source) {
             ("crate" | "self" | "super", Some((source, modules))) => {
                 Some(source.is_test || modules.resolve(&source.module, names).is_some())
@@ -149,13 +172,15 @@ impl<'a> Crates<'a> {
 /// What documents and heads name that is not there.
 fn stale(workspace: &Workspace, map: &Map) -> Vec<Violation> {
     let crates = Crates::of(workspace);
-    let heads = workspace.sources.iter().map(|source| (source.file.as_str(), head(source), Some(source)));
+    let heads =
+        workspace.sources.iter().map(|source| (source.file.as_str(), head(source), Some(source)));
     let documents = map.documents.iter().map(|(file, text)| (file.as_str(), text.clone(), None));
     let mut violations = Vec::new();
     for (file, text, source) in heads.chain(documents) {
         for (line, span) in spans(&text) {
             let span = span.split_once(char::is_whitespace).map_or(span, |(first, _)| first);
-            let is_path = span.split_once('/').is_some_and(|(folder, _)| FOLDERS.contains(&folder)) && !span.contains('…');
+            let is_path = span.split_once('/').is_some_and(|(folder, _)| FOLDERS.contains(&folder))
+                && !span.contains('…');
             if is_path && !map.has(span) {
                 violations.push(Violation::new(
                     file,
@@ -166,9 +191,12 @@ fn stale(workspace: &Workspace, map: &Map) -> Vec<Violation> {
             }
             let Some(names) = module_path(span) else { continue };
             // The names of crash points begin with a crate's name, too.
-            let is_literal = || workspace.sources.iter().any(|source| source.text.contains(&format!("\"{span}\"")));
+            let is_literal = || {
+                workspace.sources.iter().any(|source| source.text.contains(&format!("\"{span}\"")))
+            };
             if crates.leads_somewhere(source, &names) == Some(false) && !is_literal() {
-                let what = format!("`{span}` leads to nothing: name the module that defines it now");
+                let what =
+                    format!("`{span}` leads to nothing: name the module that defines it now");
                 violations.push(Violation::new(file, line, "map", what));
             }
         }
@@ -179,7 +207,8 @@ fn stale(workspace: &Workspace, map: &Map) -> Vec<Violation> {
 /// The crates of the workspace that the map does not name.
 fn missing(manifest: &str, map: &str) -> Vec<String> {
     let manifest: toml::Table = manifest.parse().unwrap();
-    let members = manifest["workspace"]["members"].as_array().unwrap().iter().filter_map(toml::Value::as_str);
+    let members =
+        manifest["workspace"]["members"].as_array().unwrap().iter().filter_map(toml::Value::as_str);
     members.filter(|member| !map.contains(&format!("`{member}/`"))).map(str::to_owned).collect()
 }
 
@@ -188,7 +217,10 @@ fn map_names_each_crate_of_the_workspace() {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
     let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
     let missing = missing(&read("Cargo.toml"), &read("docs/internals/architecture.md"));
-    assert!(missing.is_empty(), "say in the table of docs/internals/architecture.md what these are for: {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "say in the table of docs/internals/architecture.md what these are for: {missing:?}"
+    );
 }
 
 #[test]
@@ -212,7 +244,10 @@ fn stale_lines(document: &str, files: &[(&str, &str)]) -> Vec<usize> {
         let parts: Vec<&str> = file.split('/').collect();
         paths.extend((1..=parts.len()).map(|count| parts[..count].join("/")));
     }
-    let map = Map { paths, documents: vec![("docs/internals/architecture.md".to_owned(), document.to_owned())] };
+    let map = Map {
+        paths,
+        documents: vec![("docs/internals/architecture.md".to_owned(), document.to_owned())],
+    };
     stale(&Workspace::planted(files), &map).iter().map(|violation| violation.line).collect()
 }
 
@@ -220,7 +255,10 @@ fn stale_lines(document: &str, files: &[(&str, &str)]) -> Vec<usize> {
 const TREE: &[(&str, &str)] = &[
     ("src/model/src/lib.rs", "//! The rules.\npub mod rollout;\npub use rollout::plan::Plan;"),
     ("src/model/src/rollout/mod.rs", "//! Rollouts.\npub mod plan;"),
-    ("src/model/src/rollout/plan.rs", "//! Plans.\npub struct Plan;\nfn f() { at(\"model::planned\"); }"),
+    (
+        "src/model/src/rollout/plan.rs",
+        "//! Plans.\npub struct Plan;\nfn f() { at(\"model::planned\"); }",
+    ),
 ];
 
 #[test]
@@ -239,7 +277,11 @@ fn planted_documents_that_name_what_is_gone_are_caught() {
         assert_eq!(stale_lines(case, TREE).len(), 1, "{case}");
     }
     assert_eq!(stale_lines("one\n\n`src/gone.rs` and `model::gone`", TREE), [3, 3]);
-    for head in ["//! As `model::plan` says.", "//! See [`super::gone`].", "//! Head.\n//! In `src/model/plan.rs`."] {
+    for head in [
+        "//! As `model::plan` says.",
+        "//! See [`super::gone`].",
+        "//! Head.\n//! In `src/model/plan.rs`.",
+    ] {
         let with_head = [TREE, &[("src/model/src/rollout/apply.rs", head)]].concat();
         assert_eq!(stale_lines("", &with_head).len(), 1, "{head}");
     }
@@ -256,8 +298,13 @@ fn documents_that_name_what_is_there_pass() {
         ```
     ";
     assert_eq!(stale_lines(document, TREE), [0; 0]);
-    let heads =
-        [TREE, &[("src/model/src/rollout/apply.rs", "//! Uses [`super::plan`], `crate::Plan` and `src/model/src/lib.rs`.")]]
-            .concat();
+    let heads = [
+        TREE,
+        &[(
+            "src/model/src/rollout/apply.rs",
+            "//! Uses [`super::plan`], `crate::Plan` and `src/model/src/lib.rs`.",
+        )],
+    ]
+    .concat();
     assert_eq!(stale_lines("", &heads), [0; 0]);
 }

@@ -21,7 +21,8 @@ struct Module {
     file: usize,
     /// Names of items that it defines.
     items: BTreeSet<String>,
-    /// What it imports, re-exports among it: the name by which it is known here, and its path as written.
+    /// What it imports, re-exports among it: the name by which it is known here, and its path as
+    /// written.
     imports: BTreeMap<String, Path>,
     globs: Vec<Path>,
 }
@@ -75,7 +76,9 @@ impl Modules {
                 syn::Item::Trait(i) => names.insert(i.ident.to_string()),
                 syn::Item::Type(i) => names.insert(i.ident.to_string()),
                 syn::Item::Union(i) => names.insert(i.ident.to_string()),
-                syn::Item::Macro(i) => i.ident.as_ref().is_some_and(|ident| names.insert(ident.to_string())),
+                syn::Item::Macro(i) => {
+                    i.ident.as_ref().is_some_and(|ident| names.insert(ident.to_string()))
+                }
                 syn::Item::Mod(i) => {
                     if let Some((_, inner)) = &i.content {
                         self.define(file, &[path, &[i.ident.to_string()]].concat(), inner);
@@ -90,7 +93,8 @@ impl Modules {
         module.items.append(&mut names);
     }
 
-    /// Where a path leads that is written in a module; nothing where it leaves the crate or is not known.
+    /// Where a path leads that is written in a module; nothing where it leaves the crate or is not
+    /// known.
     pub fn resolve(&self, from: &[String], names: &[String]) -> Option<Target> {
         self.resolve_within(from, names, HOPS_MAX)
     }
@@ -113,7 +117,10 @@ impl Modules {
             _ => {
                 let here = self.modules.get(from)?;
                 let is_known = here.items.contains(first)
-                    || here.imports.get(first).is_some_and(|path| path.first() != Some(first) || path.len() > 1)
+                    || here
+                        .imports
+                        .get(first)
+                        .is_some_and(|path| path.first() != Some(first) || path.len() > 1)
                     || self.modules.contains_key(&[from, std::slice::from_ref(first)].concat())
                     || !here.globs.is_empty();
                 if is_known { self.descend(from.to_vec(), names, hops) } else { None }
@@ -136,7 +143,11 @@ impl Modules {
             }
             if let Some(path) = here.imports.get(name) {
                 let whole = [path, &names[done + 1..]].concat();
-                return if whole == names[done..] { None } else { self.resolve_within(&at, &whole, hops) };
+                return if whole == names[done..] {
+                    None
+                } else {
+                    self.resolve_within(&at, &whole, hops)
+                };
             }
             let through = here.globs.iter().find_map(|glob| {
                 let whole = [glob, &names[done..]].concat();
@@ -151,12 +162,16 @@ impl Modules {
 #[test]
 fn paths_lead_to_the_file_that_defines_what_they_name() {
     let workspace = crate::workspace::Workspace::planted(&[
-        ("src/raft/src/lib.rs", "pub mod log;\nmod vote;\npub use vote::*;\npub use log::entry::Entry;\npub use outside::X;"),
+        (
+            "src/raft/src/lib.rs",
+            "pub mod log;\nmod vote;\npub use vote::*;\npub use log::entry::Entry;\npub use outside::X;",
+        ),
         ("src/raft/src/log/mod.rs", "pub mod entry;\nuse super::vote;\nuse entry::Entry as E;"),
         ("src/raft/src/log/entry.rs", "pub struct Entry;"),
         ("src/raft/src/vote.rs", "pub enum Vote { Yes }\nmod deep { pub fn f() {} }"),
     ]);
-    let files: Vec<_> = workspace.sources.iter().map(|source| (source, Walk::of(&source.product))).collect();
+    let files: Vec<_> =
+        workspace.sources.iter().map(|source| (source, Walk::of(&source.product))).collect();
     let modules = Modules::of(&files);
     let cases: &[(&[&str], &str, Option<Target>)] = &[
         (&["log", "entry"], "crate::log", Some(Target::Module(1))),

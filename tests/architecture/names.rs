@@ -127,7 +127,12 @@ impl<'ast> Visit<'ast> for Finder {
                 for variant in &i.variants {
                     let line = variant.ident.span().start().line;
                     let of = Some(i.ident.to_string());
-                    self.0.push(Definition { name: variant.ident.to_string(), kind: Kind::Variant, line, of });
+                    self.0.push(Definition {
+                        name: variant.ident.to_string(),
+                        kind: Kind::Variant,
+                        line,
+                        of,
+                    });
                 }
             }
             _ => {}
@@ -189,7 +194,10 @@ pub fn replaced_names(workspace: &Workspace) -> Vec<Violation> {
         for definition in definitions_of(&source.ast) {
             for (word, scope, instead) in REPLACED {
                 if is_replaced(&definition, word, *scope, &source.crate_name) {
-                    let what = format!("`{}` is a word that was replaced: use `{instead}`", definition.name);
+                    let what = format!(
+                        "`{}` is a word that was replaced: use `{instead}`",
+                        definition.name
+                    );
                     violations.push(Violation::new(&source.file, definition.line, "name", what));
                 }
             }
@@ -202,12 +210,16 @@ fn is_replaced(definition: &Definition, word: &str, scope: Scope, crate_name: &s
     let is_word = definition.name.to_lowercase() == *word;
     match scope {
         Scope::Word => words_of(&definition.name).iter().any(|part| part == word),
-        Scope::Item => is_word && ![Kind::Local, Kind::Variant, Kind::Constant].contains(&definition.kind),
+        Scope::Item => {
+            is_word && ![Kind::Local, Kind::Variant, Kind::Constant].contains(&definition.kind)
+        }
         Scope::Type => is_word && definition.kind == Kind::Type,
         Scope::Module => is_word && definition.kind == Kind::Module,
         Scope::ModuleOf(name) => is_word && definition.kind == Kind::Module && name == crate_name,
         Scope::TypeOf(name) => is_word && definition.kind == Kind::Type && name == crate_name,
-        Scope::Variant => definition.of.as_ref().is_some_and(|of| format!("{of}::{}", definition.name) == word),
+        Scope::Variant => {
+            definition.of.as_ref().is_some_and(|of| format!("{of}::{}", definition.name) == word)
+        }
     }
 }
 
@@ -245,7 +257,11 @@ fn good_names_pass() {
             (file, "enum Role { Follower, Leader }\nstruct Follower;", &[]),
             (file, "fn f() { let kept = keep(); motherboard(); things.told(); }", &[]),
             (file, "impl Others for S { fn look(&self) {} }", &[]),
-            (file, "fn keyboard() {}\nfn mark_seen() {}\nmod ports;\nenum Action { Push, Look }", &[]),
+            (
+                file,
+                "fn keyboard() {}\nfn mark_seen() {}\nmod ports;\nenum Action { Push, Look }",
+                &[],
+            ),
         ],
     );
 }

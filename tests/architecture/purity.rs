@@ -1,4 +1,5 @@
-//! Pure crates compute and do nothing else: time and randomness arrive inside commands, and the caller does I/O.
+//! Pure crates compute and do nothing else: time and randomness arrive inside commands, and the
+//! caller does I/O.
 //!
 //! It must not know what the pure crates compute.
 
@@ -34,22 +35,48 @@ const IMPURE_NAMES: &[(&str, &str)] = &[
 ];
 
 /// Of `std::net`, what is mere data.
-const NET_DATA: &[&str] = &["IpAddr", "Ipv4Addr", "Ipv6Addr", "SocketAddr", "SocketAddrV4", "SocketAddrV6", "AddrParseError"];
+const NET_DATA: &[&str] = &[
+    "IpAddr",
+    "Ipv4Addr",
+    "Ipv6Addr",
+    "SocketAddr",
+    "SocketAddrV4",
+    "SocketAddrV6",
+    "AddrParseError",
+];
 
 /// Packages (by how their names begin) that a pure crate may not depend on outside its tests.
-const IMPURE_PACKAGES: &[&str] =
-    &["tokio", "rand", "getrandom", "fastrand", "nix", "libc", "socket2", "hyper", "reqwest", "tempfile", "walkdir", "tracing"];
+const IMPURE_PACKAGES: &[&str] = &[
+    "tokio",
+    "rand",
+    "getrandom",
+    "fastrand",
+    "nix",
+    "libc",
+    "socket2",
+    "hyper",
+    "reqwest",
+    "tempfile",
+    "walkdir",
+    "tracing",
+];
 
 pub fn impure_code(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for source in workspace.sources.iter().filter(|source| PURE.contains(&source.crate_name.as_str())) {
+    for source in
+        workspace.sources.iter().filter(|source| PURE.contains(&source.crate_name.as_str()))
+    {
         for mention in Walk::of(&source.product).mentions {
             let names: Vec<&str> = mention.names.iter().map(String::as_str).collect();
             if names.len() < 2 && mention.form == Form::Code {
                 continue;
             }
             if let Some(way_out) = impurity(&names, &mention.form) {
-                let what = format!("`{}` is pure and may not name `{}`: {way_out}", source.crate_name, names.join("::"));
+                let what = format!(
+                    "`{}` is pure and may not name `{}`: {way_out}",
+                    source.crate_name,
+                    names.join("::")
+                );
                 violations.push(Violation::new(&source.file, mention.line, "pure", what));
             }
         }
@@ -65,7 +92,9 @@ fn impurity(names: &[&str], form: &Form) -> Option<&'static str> {
     if let Some((_, way_out)) = IMPURE_NAMES.iter().find(|(name, _)| names.contains(name)) {
         return Some(way_out);
     }
-    if names.starts_with(&["std", "net"]) && !names.get(2).is_some_and(|name| NET_DATA.contains(name)) {
+    if names.starts_with(&["std", "net"])
+        && !names.get(2).is_some_and(|name| NET_DATA.contains(name))
+    {
         return Some("only addresses are data; the caller connects");
     }
     if names.last() == Some(&"now") {
@@ -76,7 +105,9 @@ fn impurity(names: &[&str], form: &Form) -> Option<&'static str> {
 
 fn impure_packages(workspace: &Workspace) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for manifest in workspace.manifests.iter().filter(|manifest| PURE.contains(&manifest.crate_name.as_str())) {
+    for manifest in
+        workspace.manifests.iter().filter(|manifest| PURE.contains(&manifest.crate_name.as_str()))
+    {
         for dependency in product_dependencies(manifest, workspace) {
             let is_impure = |package: &&&str| {
                 let rest = dependency.package.strip_prefix(**package);
@@ -132,13 +163,21 @@ fn pure_code_passes() {
     assert_each(
         impure_code,
         &[
-            ("src/model/src/x.rs", "use std::{collections::BTreeMap, net::{IpAddr, SocketAddr}, time::Duration};", &[]),
+            (
+                "src/model/src/x.rs",
+                "use std::{collections::BTreeMap, net::{IpAddr, SocketAddr}, time::Duration};",
+                &[],
+            ),
             ("src/model/src/x.rs", "#[cfg(all(test, unix))]\nmod tests { use std::fs; }", &[]),
             ("src/model/src/x.rs", "fn f(now: u64) -> u64 { now + 1 }", &[]),
             ("src/agent/src/x.rs", "use std::{fs, time::Instant};", &[]),
         ],
     );
-    let manifest = "[dependencies]\nserde.workspace = true\n[dev-dependencies]\ntokio.workspace = true";
+    let manifest =
+        "[dependencies]\nserde.workspace = true\n[dev-dependencies]\ntokio.workspace = true";
     assert_eq!(found_in(impure_packages, &[("src/model/Cargo.toml", manifest)]), [""; 0]);
-    assert_eq!(found_in(impure_packages, &[("src/agent/Cargo.toml", "[dependencies]\ntokio = \"1\"")]), [""; 0]);
+    assert_eq!(
+        found_in(impure_packages, &[("src/agent/Cargo.toml", "[dependencies]\ntokio = \"1\"")]),
+        [""; 0]
+    );
 }

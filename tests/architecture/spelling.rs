@@ -1,6 +1,7 @@
 //! American spelling, in comments, strings and the names that our code gives.
 //!
-//! It must not know the rules of language beyond a list of stems. Names that others gave are theirs.
+//! It must not know the rules of language beyond a list of stems. Names that others gave are
+//! theirs.
 
 use crate::{
     names::{definitions_of, words_of},
@@ -115,7 +116,10 @@ fn words_in(text: &str) -> impl Iterator<Item = &str> {
     let is_part = |c: char| c.is_alphanumeric();
     text.split(move |c| !is_part(c)).filter(move |word| {
         let before = (word.as_ptr() as usize).checked_sub(text.as_ptr() as usize + 1);
-        !word.is_empty() && !before.and_then(|at| text.as_bytes().get(at)).is_some_and(|b| NOT_PROSE.contains(&(*b as char)))
+        !word.is_empty()
+            && !before
+                .and_then(|at| text.as_bytes().get(at))
+                .is_some_and(|b| NOT_PROSE.contains(&(*b as char)))
     })
 }
 
@@ -149,7 +153,9 @@ impl Scanner<'_> {
         } else if let Some(hashes) = (!after_name).then(|| raw_string_hashes(self.rest)).flatten() {
             let close = format!("\"{}", "#".repeat(hashes));
             let start = self.rest.find('"').map_or(0, |at| at + 1);
-            let end = self.rest[start..].find(&close).map_or(self.rest.len(), |at| start + at + close.len());
+            let end = self.rest[start..]
+                .find(&close)
+                .map_or(self.rest.len(), |at| start + at + close.len());
             self.prose(end);
         } else if self.rest.starts_with('"') {
             self.prose(string_end(self.rest));
@@ -168,7 +174,10 @@ impl Scanner<'_> {
     }
 
     fn prose(&mut self, bytes: usize) {
-        let lines = self.rest[..bytes].split('\n').enumerate().map(|(at, text)| (self.line + at, text.to_owned()));
+        let lines = self.rest[..bytes]
+            .split('\n')
+            .enumerate()
+            .map(|(at, text)| (self.line + at, text.to_owned()));
         self.found.extend(lines);
         self.skip(bytes);
     }

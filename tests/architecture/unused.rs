@@ -1,7 +1,8 @@
-//! What is public is used by product code: `pub` hides dead code from the compiler, and tests keep it alive.
+//! What is public is used by product code: `pub` hides dead code from the compiler, and tests keep
+//! it alive.
 //!
-//! By counting names across the workspace, so an item that shares its name with a used one is not found. It must not know
-//! what the items do.
+//! By counting names across the workspace, so an item that shares its name with a used one is not
+//! found. It must not know what the items do.
 
 use std::collections::BTreeSet;
 
@@ -59,13 +60,19 @@ fn public_items<'a>(items: &'a [syn::Item], found: &mut Vec<&'a syn::Ident>) {
             syn::Item::Impl(i) if i.trait_.is_none() => {
                 for item in &i.items {
                     match item {
-                        syn::ImplItem::Fn(function) if is_public(&function.vis) => found.push(&function.sig.ident),
-                        syn::ImplItem::Const(constant) if is_public(&constant.vis) => found.push(&constant.ident),
+                        syn::ImplItem::Fn(function) if is_public(&function.vis) => {
+                            found.push(&function.sig.ident)
+                        }
+                        syn::ImplItem::Const(constant) if is_public(&constant.vis) => {
+                            found.push(&constant.ident)
+                        }
                         _ => {}
                     }
                 }
             }
-            syn::Item::Mod(syn::ItemMod { content: Some((_, inner)), .. }) => public_items(inner, found),
+            syn::Item::Mod(syn::ItemMod { content: Some((_, inner)), .. }) => {
+                public_items(inner, found)
+            }
             _ => {}
         }
     }
@@ -105,7 +112,9 @@ impl Mentions {
 
     /// Names within text: of attributes (`default = "Plan::first"`) and of formats (`"{LIMIT}"`).
     fn text(&mut self, text: &str) {
-        text.split(|c: char| !(c.is_alphanumeric() || c == '_')).filter(|name| !name.is_empty()).for_each(|name| self.add(name));
+        text.split(|c: char| !(c.is_alphanumeric() || c == '_'))
+            .filter(|name| !name.is_empty())
+            .for_each(|name| self.add(name));
     }
 }
 
@@ -156,7 +165,9 @@ impl<'ast> Visit<'ast> for Mentions {
     fn visit_member(&mut self, _: &'ast syn::Member) {}
 
     fn visit_item_struct(&mut self, item: &'ast syn::ItemStruct) {
-        self.within(item.ident.to_string(), |mentions| syn::visit::visit_item_struct(mentions, item));
+        self.within(item.ident.to_string(), |mentions| {
+            syn::visit::visit_item_struct(mentions, item)
+        });
     }
 
     fn visit_item_enum(&mut self, item: &'ast syn::ItemEnum) {
@@ -164,7 +175,9 @@ impl<'ast> Visit<'ast> for Mentions {
     }
 
     fn visit_item_trait(&mut self, item: &'ast syn::ItemTrait) {
-        self.within(item.ident.to_string(), |mentions| syn::visit::visit_item_trait(mentions, item));
+        self.within(item.ident.to_string(), |mentions| {
+            syn::visit::visit_item_trait(mentions, item)
+        });
     }
 
     fn visit_item_type(&mut self, item: &'ast syn::ItemType) {
@@ -172,15 +185,21 @@ impl<'ast> Visit<'ast> for Mentions {
     }
 
     fn visit_item_const(&mut self, item: &'ast syn::ItemConst) {
-        self.within(item.ident.to_string(), |mentions| syn::visit::visit_item_const(mentions, item));
+        self.within(item.ident.to_string(), |mentions| {
+            syn::visit::visit_item_const(mentions, item)
+        });
     }
 
     fn visit_item_static(&mut self, item: &'ast syn::ItemStatic) {
-        self.within(item.ident.to_string(), |mentions| syn::visit::visit_item_static(mentions, item));
+        self.within(item.ident.to_string(), |mentions| {
+            syn::visit::visit_item_static(mentions, item)
+        });
     }
 
     fn visit_impl_item_const(&mut self, item: &'ast syn::ImplItemConst) {
-        self.within(item.ident.to_string(), |mentions| syn::visit::visit_impl_item_const(mentions, item));
+        self.within(item.ident.to_string(), |mentions| {
+            syn::visit::visit_impl_item_const(mentions, item)
+        });
     }
 
     fn visit_item_impl(&mut self, item: &'ast syn::ItemImpl) {
@@ -188,7 +207,9 @@ impl<'ast> Visit<'ast> for Mentions {
             syn::Type::Path(path) => path.path.segments.last().map(|last| last.ident.to_string()),
             _ => None,
         };
-        self.within(own.unwrap_or_default(), |mentions| syn::visit::visit_item_impl(mentions, item));
+        self.within(own.unwrap_or_default(), |mentions| {
+            syn::visit::visit_item_impl(mentions, item)
+        });
     }
 
     /// The names of fields, variants and bindings are definitions.
@@ -230,7 +251,10 @@ fn planted_items_without_a_user_are_caught() {
 
 #[test]
 fn used_and_private_items_pass() {
-    let user = ("src/agent/src/x.rs", "use swell_raft::Log;\nfn g() { Log::open().f(); log!(\"{LIMIT}\", h()) }");
+    let user = (
+        "src/agent/src/x.rs",
+        "use swell_raft::Log;\nfn g() { Log::open().f(); log!(\"{LIMIT}\", h()) }",
+    );
     let cases = [
         "pub struct Log;\nimpl Log { pub fn open() {}\npub fn f(&self) {} }",
         "pub const LIMIT: usize = 1;\npub fn h() {}",
@@ -242,7 +266,11 @@ fn used_and_private_items_pass() {
         "pub type Id = u8;\nfn k(_: Id) {}",
     ];
     for text in cases {
-        assert_eq!(found_in(only_for_tests, &[user, ("src/raft/src/x.rs", text)]), [""; 0], "{text}");
+        assert_eq!(
+            found_in(only_for_tests, &[user, ("src/raft/src/x.rs", text)]),
+            [""; 0],
+            "{text}"
+        );
     }
     let leaf = ("xtask/src/main.rs", "fn main() { swell_raft::f(); }");
     assert_eq!(found_in(only_for_tests, &[leaf, ("src/raft/src/x.rs", "pub fn f() {}")]), [""; 0]);

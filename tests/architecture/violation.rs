@@ -43,7 +43,8 @@ pub fn fail_with(violations: &[Violation]) {
         *per_crate.entry(crate_of(&violation.file)).or_default() += 1;
     }
     let list: Vec<String> = violations.iter().map(Violation::to_string).collect();
-    let counts: Vec<String> = per_crate.iter().map(|(name, count)| format!("{name} {count}")).collect();
+    let counts: Vec<String> =
+        per_crate.iter().map(|(name, count)| format!("{name} {count}")).collect();
     assert!(
         list.is_empty(),
         "{} broken rules (docs/internals/architecture.md explains them; {}):\n{}",
@@ -61,12 +62,22 @@ pub fn sorted(mut violations: Vec<Violation>) -> Vec<Violation> {
 }
 
 /// What a rule says of planted files, as `rule@line`.
-pub fn found_in(rule: impl Fn(&Workspace) -> Vec<Violation>, files: &[(&str, &str)]) -> Vec<String> {
-    sorted(rule(&Workspace::planted(files))).iter().map(|v| format!("{}@{}", v.rule, v.line)).collect()
+pub fn found_in(
+    rule: impl Fn(&Workspace) -> Vec<Violation>,
+    files: &[(&str, &str)],
+) -> Vec<String> {
+    sorted(rule(&Workspace::planted(files)))
+        .iter()
+        .map(|v| format!("{}@{}", v.rule, v.line))
+        .collect()
 }
 
-/// Plants each file alone, below a head of one line, and compares what the rule says with what is expected.
-pub fn assert_each(rule: impl Fn(&Workspace) -> Vec<Violation> + Copy, cases: &[(&str, &str, &[&str])]) {
+/// Plants each file alone, below a head of one line, and compares what the rule says with what is
+/// expected.
+pub fn assert_each(
+    rule: impl Fn(&Workspace) -> Vec<Violation> + Copy,
+    cases: &[(&str, &str, &[&str])],
+) {
     for (file, text, expected) in cases {
         let text = format!("//! Keeps the planted file short.\n{text}\n");
         let found = found_in(rule, &[(file, &text)]);

@@ -1,4 +1,5 @@
-//! What the code of a file mentions: whole paths, in `use`, in code and among the tokens of macros; calls; names of macros.
+//! What the code of a file mentions: whole paths, in `use`, in code and among the tokens of macros;
+//! calls; names of macros.
 //!
 //! Paths inside macro calls are found by their tokens, since a macro's body need not parse.
 
@@ -57,7 +58,12 @@ impl Walk {
     fn mention(&mut self, path: &[Ident], form: Form) {
         if let Some(first) = path.first() {
             let names = path.iter().map(Ident::to_string).collect();
-            self.mentions.push(Mention { inside: self.inside.clone(), names, line: first.span().start().line, form });
+            self.mentions.push(Mention {
+                inside: self.inside.clone(),
+                names,
+                line: first.span().start().line,
+                form,
+            });
         }
     }
 
@@ -92,7 +98,11 @@ impl Walk {
                         Some(TokenTree::Group(g)) if g.delimiter() == Delimiter::Parenthesis && g.stream().is_empty())
                     {
                         let names = path.iter().map(Ident::to_string).collect();
-                        self.bare_calls.push(BareCall { method: follows_dot, names, line: first.span().start().line });
+                        self.bare_calls.push(BareCall {
+                            method: follows_dot,
+                            names,
+                            line: first.span().start().line,
+                        });
                     }
                 }
                 _ => {}
@@ -108,7 +118,8 @@ struct Leaf {
     alias: Option<String>,
 }
 
-/// All whole paths of a `use`: `a::{b, c::D as E, f::*}` is `a::b`, `a::c::D`, `a::f` (of which everything).
+/// All whole paths of a `use`: `a::{b, c::D as E, f::*}` is `a::b`, `a::c::D`, `a::f` (of which
+/// everything).
 fn flatten(tree: &syn::UseTree, prefix: &mut Vec<Ident>, found: &mut Vec<Leaf>) {
     let whole = |ident: &Ident| prefix.iter().cloned().chain([ident.clone()]).collect();
     let last = prefix.last().map(Ident::to_string);
@@ -124,10 +135,16 @@ fn flatten(tree: &syn::UseTree, prefix: &mut Vec<Ident>, found: &mut Vec<Leaf>) 
         syn::UseTree::Rename(name) if name.ident == "self" && !prefix.is_empty() => {
             found.push(Leaf { path: prefix.clone(), alias: Some(name.rename.to_string()) });
         }
-        syn::UseTree::Name(name) => found.push(Leaf { path: whole(&name.ident), alias: Some(name.ident.to_string()) }),
-        syn::UseTree::Rename(name) => found.push(Leaf { path: whole(&name.ident), alias: Some(name.rename.to_string()) }),
+        syn::UseTree::Name(name) => {
+            found.push(Leaf { path: whole(&name.ident), alias: Some(name.ident.to_string()) })
+        }
+        syn::UseTree::Rename(name) => {
+            found.push(Leaf { path: whole(&name.ident), alias: Some(name.rename.to_string()) })
+        }
         syn::UseTree::Glob(_) => found.push(Leaf { path: prefix.clone(), alias: None }),
-        syn::UseTree::Group(group) => group.items.iter().for_each(|item| flatten(item, prefix, found)),
+        syn::UseTree::Group(group) => {
+            group.items.iter().for_each(|item| flatten(item, prefix, found))
+        }
     }
 }
 
@@ -152,7 +169,8 @@ impl<'ast> Visit<'ast> for Walk {
     }
 
     fn visit_path(&mut self, path: &'ast syn::Path) {
-        let idents: Vec<Ident> = path.segments.iter().map(|segment| segment.ident.clone()).collect();
+        let idents: Vec<Ident> =
+            path.segments.iter().map(|segment| segment.ident.clone()).collect();
         self.mention(&idents, Form::Code);
         syn::visit::visit_path(self, path);
     }
@@ -173,7 +191,11 @@ impl<'ast> Visit<'ast> for Walk {
     fn visit_expr_method_call(&mut self, call: &'ast syn::ExprMethodCall) {
         if call.args.is_empty() {
             let line = call.method.span().start().line;
-            self.bare_calls.push(BareCall { method: true, names: vec![call.method.to_string()], line });
+            self.bare_calls.push(BareCall {
+                method: true,
+                names: vec![call.method.to_string()],
+                line,
+            });
         }
         syn::visit::visit_expr_method_call(self, call);
     }
@@ -182,7 +204,8 @@ impl<'ast> Visit<'ast> for Walk {
         if let syn::Expr::Path(function) = &*call.func
             && call.args.is_empty()
         {
-            let names = function.path.segments.iter().map(|segment| segment.ident.to_string()).collect();
+            let names =
+                function.path.segments.iter().map(|segment| segment.ident.to_string()).collect();
             self.bare_calls.push(BareCall { method: false, names, line: call.span().start().line });
         }
         syn::visit::visit_expr_call(self, call);
@@ -191,10 +214,13 @@ impl<'ast> Visit<'ast> for Walk {
 
 #[test]
 fn imports_are_flattened_to_whole_paths() {
-    let file = syn::parse_file("pub use a::{self, b, c::D as E, f::*};\nmod m { use super::x; }").unwrap();
+    let file =
+        syn::parse_file("pub use a::{self, b, c::D as E, f::*};\nmod m { use super::x; }").unwrap();
     let walk = Walk::of(&file);
-    let found: Vec<String> = walk.mentions.iter().map(|m| format!("{} {:?}", m.names.join("::"), m.form)).collect();
-    let import = |alias: &str, public| format!("{:?}", Form::Import { alias: alias.to_owned(), public });
+    let found: Vec<String> =
+        walk.mentions.iter().map(|m| format!("{} {:?}", m.names.join("::"), m.form)).collect();
+    let import =
+        |alias: &str, public| format!("{:?}", Form::Import { alias: alias.to_owned(), public });
     assert_eq!(
         found,
         [

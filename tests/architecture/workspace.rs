@@ -22,7 +22,8 @@ pub const LEAVES: &[&str] = &["xtask", "benches", "loadgen"];
 pub struct Source {
     /// Relative to the repository.
     pub file: String,
-    /// `model` for `src/model/src/ids.rs`, `xtask` for `xtask/src/main.rs`, [`ROOT`] for the binary.
+    /// `model` for `src/model/src/ids.rs`, `xtask` for `xtask/src/main.rs`, [`ROOT`] for the
+    /// binary.
     pub crate_name: String,
     /// Within the crate: `src/raft/src/log/mod.rs` is `["log"]`, `src/raft/src/lib.rs` is `[]`.
     pub module: Vec<String>,
@@ -34,7 +35,8 @@ pub struct Source {
 }
 
 impl Source {
-    /// Whether it belongs to a folder of `src/` or to the binary, rather than to a development tool.
+    /// Whether it belongs to a folder of `src/` or to the binary, rather than to a development
+    /// tool.
     pub fn is_in_src(&self) -> bool {
         self.file.starts_with("src/")
     }
@@ -67,16 +69,19 @@ pub struct Workspace {
 }
 
 impl Workspace {
-    /// Of the repository that the tests are compiled from; parsing every source takes seconds and can be left out.
+    /// Of the repository that the tests are compiled from; parsing every source takes seconds and
+    /// can be left out.
     pub fn of_this_repository(with_sources: bool) -> Self {
         let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
         let mut files = Vec::new();
-        let mut folders: Vec<PathBuf> = [&["src"], LEAVES].concat().iter().map(|folder| root.join(folder)).collect();
+        let mut folders: Vec<PathBuf> =
+            [&["src"], LEAVES].concat().iter().map(|folder| root.join(folder)).collect();
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(&folder).into_iter().flatten() {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
-                    let is_output = path.ends_with("node_modules") || path.join("CACHEDIR.TAG").exists();
+                    let is_output =
+                        path.ends_with("node_modules") || path.join("CACHEDIR.TAG").exists();
                     folders.extend((!is_output).then_some(path));
                 } else if is_read(&path) {
                     files.push(read(&root, &path));
@@ -86,7 +91,8 @@ impl Workspace {
             }
         }
         files.push(read(&root, &root.join("Cargo.toml")));
-        let files: Vec<(&str, &str)> = files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect();
+        let files: Vec<(&str, &str)> =
+            files.iter().map(|(file, text)| (file.as_str(), text.as_str())).collect();
         Self::of_files(&files, with_sources)
     }
 
@@ -125,7 +131,12 @@ impl Workspace {
                 text: text.to_owned(),
                 toml,
             }),
-            Err(error) => self.broken.push(Violation::new(file, 1, "syntax", format!("cannot be parsed: {error}"))),
+            Err(error) => self.broken.push(Violation::new(
+                file,
+                1,
+                "syntax",
+                format!("cannot be parsed: {error}"),
+            )),
         }
     }
 
@@ -142,7 +153,12 @@ impl Workspace {
             }),
             Err(error) => {
                 let line = error.span().start().line;
-                self.broken.push(Violation::new(file, line, "syntax", format!("cannot be parsed: {error}")));
+                self.broken.push(Violation::new(
+                    file,
+                    line,
+                    "syntax",
+                    format!("cannot be parsed: {error}"),
+                ));
             }
         }
     }
@@ -151,12 +167,20 @@ impl Workspace {
     fn separate_tests(&mut self) {
         let mut test_modules = BTreeSet::new();
         for source in &self.sources {
-            collect_test_modules(&source.crate_name, &source.module, &source.ast.items, &mut test_modules);
+            collect_test_modules(
+                &source.crate_name,
+                &source.module,
+                &source.ast.items,
+                &mut test_modules,
+            );
         }
         for source in &mut self.sources {
             let name = &source.crate_name;
-            let below = |depth: usize| test_modules.contains(&(name.clone(), source.module[..depth].to_vec()));
-            source.is_test |= (1..=source.module.len()).any(below) || source.ast.attrs.iter().any(is_only_for_tests);
+            let below = |depth: usize| {
+                test_modules.contains(&(name.clone(), source.module[..depth].to_vec()))
+            };
+            source.is_test |= (1..=source.module.len()).any(below)
+                || source.ast.attrs.iter().any(is_only_for_tests);
             if source.is_test {
                 source.product.items.clear();
                 source.product.attrs.clear();
@@ -179,9 +203,12 @@ fn is_read(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "rs") || path.ends_with("Cargo.toml")
 }
 
-/// Whether it may stand beside sources without being one. `pending-snap` is what a failed snapshot test leaves for its author.
+/// Whether it may stand beside sources without being one. `pending-snap` is what a failed snapshot
+/// test leaves for its author.
 fn is_data(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| ["toml", "json", "txt", "pending-snap"].iter().any(|known| extension == *known))
+    path.extension().is_some_and(|extension| {
+        ["toml", "json", "txt", "pending-snap"].iter().any(|known| extension == *known)
+    })
 }
 
 /// The crate that a file, named relative to the repository, belongs to.
@@ -225,7 +252,12 @@ fn is_below_a_folder_of_tests(file: &str) -> bool {
 }
 
 /// Finds `#[cfg(test)] mod name;`.
-fn collect_test_modules(crate_name: &str, parent: &[String], items: &[syn::Item], found: &mut BTreeSet<(String, Vec<String>)>) {
+fn collect_test_modules(
+    crate_name: &str,
+    parent: &[String],
+    items: &[syn::Item],
+    found: &mut BTreeSet<(String, Vec<String>)>,
+) {
     for item in items {
         if let syn::Item::Mod(module) = item {
             let path = [parent, &[module.ident.to_string()]].concat();
@@ -253,24 +285,29 @@ fn remove_tests(items: &mut Vec<syn::Item>) {
     }
 }
 
-/// Whether an attribute is `#[test]`, or a `#[cfg(…)]` that cannot hold outside tests. The feature `testing` is on in
-/// dev-dependencies only.
+/// Whether an attribute is `#[test]`, or a `#[cfg(…)]` that cannot hold outside tests. The feature
+/// `testing` is on in dev-dependencies only.
 pub fn is_only_for_tests(attribute: &syn::Attribute) -> bool {
     fn implies_test(meta: &syn::Meta) -> bool {
         match meta {
             syn::Meta::Path(path) => path.is_ident("test"),
             syn::Meta::List(list) => {
-                let Ok(parts) = list.parse_args_with(Punctuated::<syn::Meta, syn::Token![,]>::parse_terminated) else {
+                let Ok(parts) =
+                    list.parse_args_with(Punctuated::<syn::Meta, syn::Token![,]>::parse_terminated)
+                else {
                     return false;
                 };
                 (list.path.is_ident("all") && parts.iter().any(implies_test))
                     || (list.path.is_ident("any") && parts.iter().all(implies_test))
             }
-            syn::Meta::NameValue(pair) => pair.path.is_ident("feature") && is_text(&pair.value, "testing"),
+            syn::Meta::NameValue(pair) => {
+                pair.path.is_ident("feature") && is_text(&pair.value, "testing")
+            }
         }
     }
     attribute.path().is_ident("test")
-        || (attribute.path().is_ident("cfg") && attribute.parse_args::<syn::Meta>().is_ok_and(|meta| implies_test(&meta)))
+        || (attribute.path().is_ident("cfg")
+            && attribute.parse_args::<syn::Meta>().is_ok_and(|meta| implies_test(&meta)))
 }
 
 fn is_text(expression: &syn::Expr, text: &str) -> bool {
@@ -311,22 +348,37 @@ fn files_belong_to_the_crate_and_the_module_that_their_path_names() {
         ("xtask/src/demo.rs", "xtask", &["demo"]),
     ];
     for (file, crate_name, module) in cases {
-        assert_eq!((crate_of(file), module_of(file)), (*crate_name, module.iter().map(|m| (*m).to_owned()).collect()), "{file}");
+        assert_eq!(
+            (crate_of(file), module_of(file)),
+            (*crate_name, module.iter().map(|m| (*m).to_owned()).collect()),
+            "{file}"
+        );
     }
 }
 
 #[test]
 fn file_declared_for_tests_is_a_test_and_no_product() {
     let workspace = Workspace::planted(&[
-        ("src/raft/src/lib.rs", "pub mod log;\n#[cfg(any(test, feature = \"testing\"))]\npub mod testing;"),
-        ("src/raft/src/log.rs", "fn f() {}\n#[cfg(test)]\nmod tests;\n#[cfg(all(test, unix))]\nmod more { fn g() {} }"),
+        (
+            "src/raft/src/lib.rs",
+            "pub mod log;\n#[cfg(any(test, feature = \"testing\"))]\npub mod testing;",
+        ),
+        (
+            "src/raft/src/log.rs",
+            "fn f() {}\n#[cfg(test)]\nmod tests;\n#[cfg(all(test, unix))]\nmod more { fn g() {} }",
+        ),
         ("src/raft/src/log/tests.rs", "fn f() {}"),
         ("src/raft/src/testing/deep.rs", "fn f() {}"),
         ("src/raft/tests/whole.rs", "fn f() {}"),
         ("src/raft/src/other/tests.rs", "fn f() {}"),
     ]);
-    let tests: Vec<&str> = workspace.sources.iter().filter(|s| s.is_test).map(|s| s.file.as_str()).collect();
-    assert_eq!(tests, ["src/raft/src/log/tests.rs", "src/raft/src/testing/deep.rs", "src/raft/tests/whole.rs"]);
-    let products: Vec<usize> = workspace.sources.iter().map(|source| source.product.items.len()).collect();
+    let tests: Vec<&str> =
+        workspace.sources.iter().filter(|s| s.is_test).map(|s| s.file.as_str()).collect();
+    assert_eq!(
+        tests,
+        ["src/raft/src/log/tests.rs", "src/raft/src/testing/deep.rs", "src/raft/tests/whole.rs"]
+    );
+    let products: Vec<usize> =
+        workspace.sources.iter().map(|source| source.product.items.len()).collect();
     assert_eq!(products, [1, 1, 0, 0, 0, 1]);
 }

@@ -1,4 +1,5 @@
-//! The abuse list of docs/internals/security.md, tried from inside builds: each is contained, the result names it, and nothing is left.
+//! The abuse list of docs/internals/security.md, tried from inside builds: each is contained, the
+//! result names it, and nothing is left.
 
 use std::net::TcpListener;
 
@@ -74,24 +75,39 @@ const SCRIPT: &str = r#"
 "#;
 
 fn commit(place: &Place, settings: &str, script: &str) {
-    fs::write(place.root.join("repository/swell.toml"), format!("[build]\n{settings}\n[package]\nrun = {script:?}\n")).unwrap();
+    fs::write(
+        place.root.join("repository/swell.toml"),
+        format!("[build]\n{settings}\n[package]\nrun = {script:?}\n"),
+    )
+    .unwrap();
     shell(place, "git add .; git commit -m abuse");
 }
 
 #[tokio::test]
 async fn build_reaches_nothing_of_its_runner_or_of_the_attempt_beside_it() {
     needs_isolation!();
-    let place = Place::new("[package]\nrun = 'touch /tmp/begun /dev/shm/begun $OUT/x begun; sleep 600'\n").await;
+    let place =
+        Place::new("[package]\nrun = 'touch /tmp/begun /dev/shm/begun $OUT/x begun; sleep 600'\n")
+            .await;
     let (neighbor, state) = (place.assign(&place.head()), place.root.join("runner"));
     let ((stop, stopped), api) = (watch::channel(false), TcpListener::bind("127.0.0.1:0").unwrap());
     let abuse = async {
         let folder = state.join("attempts/b1-1");
         eventually("the neighbor runs", || folder.join("disk/workspace/begun").exists()).await;
-        let shim = swell_sandbox::shim::read_process(&folder.join("log/002-package"), "shim.pid").unwrap().unwrap().pid;
+        let shim = swell_sandbox::shim::read_process(&folder.join("log/002-package"), "shim.pid")
+            .unwrap()
+            .unwrap()
+            .pid;
         let port = api.local_addr().unwrap().port();
-        let names = format!("#define HOME \"/root\"\n#define STATE {state:?}\n#define SHIM {shim}\n#define PORT {port}");
+        let names = format!(
+            "#define HOME \"/root\"\n#define STATE {state:?}\n#define SHIM {shim}\n#define PORT {port}"
+        );
         let tries = REFUSED.map(|(call, _)| format!("TRY({call})\n")).concat();
-        fs::write(place.root.join("repository/calls.c"), format!("{CALLS}\n{names}\nint main(void) {{\n{tries}}}\n")).unwrap();
+        fs::write(
+            place.root.join("repository/calls.c"),
+            format!("{CALLS}\n{names}\nint main(void) {{\n{tries}}}\n"),
+        )
+        .unwrap();
         fs::write(place.root.join("repository/abuse"), SCRIPT).unwrap();
         commit(&place, "", "sh -e abuse; true");
         let build = place.build().await;
@@ -106,12 +122,19 @@ async fn build_reaches_nothing_of_its_runner_or_of_the_attempt_beside_it() {
         "variables: CI HOME LC_ALL OUT PATH SOURCE_DATE_EPOCH TAR_OPTIONS TZ.",
         "suid mounts: .",
     ];
-    let expected = REFUSED.iter().map(|(call, error)| format!("{call}: {error}")).chain(seen.map(str::to_owned));
+    let expected = REFUSED
+        .iter()
+        .map(|(call, error)| format!("{call}: {error}"))
+        .chain(seen.map(str::to_owned));
     assert_eq!(expected.filter(|line| !log.contains(line)).collect::<Vec<_>>(), [""; 0], "{log}");
 
-    let archive = swell_artifacts::store::read_small(&*place.content, build.artifact.unwrap(), 1 << 20).await.unwrap();
+    let archive =
+        swell_artifacts::store::read_small(&*place.content, build.artifact.unwrap(), 1 << 20)
+            .await
+            .unwrap();
     let mut archive = tar::Archive::new(zstd::Decoder::new(&archive[..]).unwrap());
-    let modes: Vec<_> = archive.entries().unwrap().map(|entry| entry.unwrap().header().mode().unwrap()).collect();
+    let modes: Vec<_> =
+        archive.entries().unwrap().map(|entry| entry.unwrap().header().mode().unwrap()).collect();
     assert_eq!(modes, [0o755]);
     place.close().await;
 }
@@ -121,10 +144,21 @@ async fn build_that_exhausts_or_smuggles_fails_with_the_cause() {
     needs_isolation!();
     let place = Place::new(GOOD).await;
     // It names the place, so that `close` would find it.
-    let daemon = format!("(setsid perl -e 'sleep 600' {} >/dev/null 2>&1 &); sleep 600", place.root.display());
+    let daemon = format!(
+        "(setsid perl -e 'sleep 600' {} >/dev/null 2>&1 &); sleep 600",
+        place.root.display()
+    );
     for (settings, script, reason) in [
-        ("", "exec perl -e '1 while defined fork; sleep 600 if $$ > 1; exit 1'", "had run out of processes"),
-        ("memory = '32MiB'", "head -c 20M /dev/zero > /tmp/a; head -c 20M /dev/zero > /dev/shm/b", "out of memory (limit 32MiB"),
+        (
+            "",
+            "exec perl -e '1 while defined fork; sleep 600 if $$ > 1; exit 1'",
+            "had run out of processes",
+        ),
+        (
+            "memory = '32MiB'",
+            "head -c 20M /dev/zero > /tmp/a; head -c 20M /dev/zero > /dev/shm/b",
+            "out of memory (limit 32MiB",
+        ),
         ("timeout = '5s'", &daemon, "…` was not done after the 5s"),
         ("", "touch $OUT/x; ln -s ../../../../mirrors $OUT/up", "failed to pack the link"),
     ] {
@@ -139,8 +173,10 @@ async fn build_that_exhausts_or_smuggles_fails_with_the_cause() {
 async fn checkout_of_a_terabyte_ends_when_its_disk_or_its_time_is_used_up() {
     needs_isolation!();
     // Of zeros git makes holes, which fill no disk.
-    for (byte, settings, reason) in [(1, "disk = '32MiB'", "ran out of disk"), (0, "timeout = '1s'", "was not done after the 1s")]
-    {
+    for (byte, settings, reason) in [
+        (1, "disk = '32MiB'", "ran out of disk"),
+        (0, "timeout = '1s'", "was not done after the 1s"),
+    ] {
         let place = Place::new(&format!("[build]\n{settings}\n[package]\nrun = 'true'\n")).await;
         fs::write(place.root.join("repository/blob"), vec![byte; 16 << 20]).unwrap();
         let script = r#"times256() { printf "$1\t%s\n" $(seq 256); }
@@ -150,7 +186,8 @@ async fn checkout_of_a_terabyte_ends_when_its_disk_or_its_time_is_used_up() {
         let failure = failure(&place.build().await);
         assert!(failure.reason.starts_with(&format!("the checkout {reason}")), "{failure:?}");
         // An attempt kills the git that it gave up, but does not wait for its end.
-        let git_has_ended = eventually("git has ended", || processes_of(place.root.to_str().unwrap()).is_empty());
+        let git_has_ended =
+            eventually("git has ended", || processes_of(place.root.to_str().unwrap()).is_empty());
         tokio::time::timeout(Duration::from_secs(5), git_has_ended).await.expect("git goes on");
         place.close().await;
     }
@@ -166,7 +203,9 @@ async fn build_as_fork(place: &Place) -> Build {
         again: false,
         resources: Resources::asked_by(&Default::default()),
     };
-    let Subject::Build(build) = place.state.say(request).unwrap().subject else { panic!("no build") };
+    let Subject::Build(build) = place.state.say(request).unwrap().subject else {
+        panic!("no build")
+    };
     place.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
     place.run_to_end(build).await
 }
@@ -189,6 +228,10 @@ async fn fork_is_not_built_without_isolation() {
     let place = Place::new("[package]\nrun = 'touch $OUT/x'\n").await;
     let bare = Place::open(&place.root, Level::None { why: "a test".into() }).await;
     let failure = failure(&build_as_fork(&bare).await);
-    assert!(failure.phase == Phase::Checkout && failure.reason.contains("builds no pull requests of forks"), "{failure:?}");
+    assert!(
+        failure.phase == Phase::Checkout
+            && failure.reason.contains("builds no pull requests of forks"),
+        "{failure:?}"
+    );
     bare.close().await;
 }

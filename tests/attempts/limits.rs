@@ -1,4 +1,5 @@
-//! Builds that attack their runner: each is contained, named and removed, also when the runner dies meanwhile.
+//! Builds that attack their runner: each is contained, named and removed, also when the runner dies
+//! meanwhile.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -10,23 +11,31 @@ fn file(settings: &str, build: &str, package: &str) -> String {
     format!("[build]\n{settings}\nrun = {build:?}\n[package]\nrun = {package:?}\n")
 }
 
-/// Runs the attempt in a runner with mounts of its own, as `swell runner` has, until that is killed at `point`.
+/// Runs the attempt in a runner with mounts of its own, as `swell runner` has, until that is killed
+/// at `point`.
 fn run_until_killed(place: &Place, build: BuildId, point: &str) {
     let child = child_command(place, build, Some(point));
     let variables = child.get_envs().map(|(name, value)| (name, value.unwrap()));
     let mut command = Command::new("unshare");
-    command.arg("--mount").arg(child.get_program()).args(child.get_args()).envs(variables).stdout(Stdio::null());
+    command
+        .arg("--mount")
+        .arg(child.get_program())
+        .args(child.get_args())
+        .envs(variables)
+        .stdout(Stdio::null());
     assert_eq!(command.status().unwrap().signal(), Some(9), "{point} was not passed");
 }
 
-/// Builds the head of `place` with a restart at `point`; the build must fail for `reason` within `disk_mib` of the runner's disk.
+/// Builds the head of `place` with a restart at `point`; the build must fail for `reason` within
+/// `disk_mib` of the runner's disk.
 async fn assert_contained(place: Place, point: &str, disk_mib: u64, reason: &str) {
     let build = place.assign(&place.head());
     run_until_killed(&place, build, point);
     let after = Place::open(&place.root, Level::Full).await;
     let failure = failure(&after.run_to_end(build).await);
     assert!(failure.reason.contains(reason), "{failure:?}");
-    let image = fs::metadata(place.root.join(format!("runner/attempts/{build}-1/disk.img"))).unwrap();
+    let image =
+        fs::metadata(place.root.join(format!("runner/attempts/{build}-1/disk.img"))).unwrap();
     assert_eq!((image.len(), after.loop_devices()), (disk_mib << 20, 1));
     after.close().await;
 }
@@ -34,29 +43,59 @@ async fn assert_contained(place: Place, point: &str, disk_mib: u64, reason: &str
 #[tokio::test]
 async fn tree_100000_deep_is_refused_as_an_artifact_and_removed() {
     needs_isolation!();
-    let place = Place::new(&file("", DEEP, "perl -e 'chdir q(/out); mkdir q(d) and chdir q(d) for 1..10000'")).await;
+    let place = Place::new(&file(
+        "",
+        DEEP,
+        "perl -e 'chdir q(/out); mkdir q(d) and chdir q(d) for 1..10000'",
+    ))
+    .await;
     assert_contained(place, "attempt::phase_started", 1024, "more than 128 folders deep").await;
 }
 
 #[tokio::test]
 async fn five_million_files_end_at_the_cap_on_inodes() {
     needs_isolation!();
-    let place = Place::new(&file("disk = '1TiB'", "perl -e 'open F, q(>), $_ or die $! for 1..5000000'", "true")).await;
-    assert_contained(place, "attempt::phase_started", 1024, "ran out of inodes: its disk holds 128000 files").await;
+    let place = Place::new(&file(
+        "disk = '1TiB'",
+        "perl -e 'open F, q(>), $_ or die $! for 1..5000000'",
+        "true",
+    ))
+    .await;
+    assert_contained(
+        place,
+        "attempt::phase_started",
+        1024,
+        "ran out of inodes: its disk holds 128000 files",
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn sparse_terabyte_takes_no_space_and_is_not_packed() {
     needs_isolation!();
-    let place = Place::new(&file("disk = '16MiB'", "truncate -s 1T hole", "truncate -s 1T $OUT/hole")).await;
-    assert_contained(place, "attempt::phase_done", 16, "1TiB long with their holes, more than the 16MiB").await;
+    let place =
+        Place::new(&file("disk = '16MiB'", "truncate -s 1T hole", "truncate -s 1T $OUT/hole"))
+            .await;
+    assert_contained(
+        place,
+        "attempt::phase_done",
+        16,
+        "1TiB long with their holes, more than the 16MiB",
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn file_without_a_name_cannot_grow_beyond_the_disk() {
     needs_isolation!();
-    let place = Place::new(&file("disk = '32MiB'", "exec 3>hidden; rm hidden; head -c 3G /dev/zero >&3", "true")).await;
-    assert_contained(place, "attempt::phase_started", 32, "more than the 32MiB of [build].disk").await;
+    let place = Place::new(&file(
+        "disk = '32MiB'",
+        "exec 3>hidden; rm hidden; head -c 3G /dev/zero >&3",
+        "true",
+    ))
+    .await;
+    assert_contained(place, "attempt::phase_started", 32, "more than the 32MiB of [build].disk")
+        .await;
 }
 
 #[tokio::test]
@@ -86,33 +125,45 @@ async fn runner_that_never_returns_leaves_no_loop_device() {
 #[tokio::test]
 async fn runner_that_is_short_of_space_keeps_some_and_does_not_blame_the_build() {
     needs_isolation!();
-    for (script, others_fill_it) in [("head -c 3G /dev/zero > fat", false), ("touch begun; sleep 600", true)] {
+    for (script, others_fill_it) in
+        [("head -c 3G /dev/zero > fat", false), ("touch begun; sleep 600", true)]
+    {
         let place = Place::new(&file("", script, "true")).await;
         let disk = Mounted(place.root.join("runner/attempts"));
         mount(Some("tmpfs"), &disk.0, Some("tmpfs"), MsFlags::empty(), Some("size=64m")).unwrap();
         let build = place.assign(&place.head());
         let others = async {
             if others_fill_it {
-                eventually("the phase runs", || disk.0.join(format!("{build}-1/disk/workspace/begun")).exists()).await;
+                eventually("the phase runs", || {
+                    disk.0.join(format!("{build}-1/disk/workspace/begun")).exists()
+                })
+                .await;
                 fs::write(disk.0.join("others"), vec![1; 61 << 20]).unwrap();
             }
         };
         let (lost, ()) = tokio::join!(place.run_to_end(build), others);
-        let Some(AttemptEnd::Lost(LossReason::Reported(why))) = &lost.attempts[0].end else { panic!("{lost:?}") };
+        let Some(AttemptEnd::Lost(LossReason::Reported(why))) = &lost.attempts[0].end else {
+            panic!("{lost:?}")
+        };
         assert!(why.starts_with("the runner's disk is full"), "{why}");
-        assert!(fs::metadata(disk.0.join(format!("{build}-1/disk.img"))).unwrap().len() <= 32 << 20);
+        assert!(
+            fs::metadata(disk.0.join(format!("{build}-1/disk.img"))).unwrap().len() <= 32 << 20
+        );
         place.attempts.discard(build, 1).await;
         drop(disk);
         place.close().await;
     }
 }
 
-/// The limit `file` (`file_v2` on version 2) of the control group of process `pid`, and of the group above.
+/// The limit `file` (`file_v2` on version 2) of the control group of process `pid`, and of the
+/// group above.
 fn group_limits(pid: i32, controller: &str, file: &str, file_v2: &str) -> [u64; 2] {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap();
     let group = groups.lines().find_map(|line| line.split_once(":/groundswell/")).unwrap().1;
     [".", ".."].map(|level| {
-        let read = |top: &str, file: &str| fs::read_to_string(format!("/sys/fs/cgroup/{top}/groundswell/{group}/{level}/{file}"));
+        let read = |top: &str, file: &str| {
+            fs::read_to_string(format!("/sys/fs/cgroup/{top}/groundswell/{group}/{level}/{file}"))
+        };
         let text = read(controller, file).or_else(|_| read(".", file_v2)).unwrap();
         text.split_whitespace().next().unwrap().parse().unwrap()
     })
@@ -122,16 +173,27 @@ fn group_limits(pid: i32, controller: &str, file: &str, file_v2: &str) -> [u64; 
 async fn greedy_build_is_scheduled_again_and_runs_within_the_caps_with_ids_of_its_own() {
     needs_isolation!();
     let settings = "cpu = 4\nmemory = '4GiB'\ndisk = '1TiB'\ntimeout = '7d'";
-    let place = Place::new(&file(settings, "touch begun; until test -f go; do sleep 0.05; done", "touch $OUT/x")).await;
+    let place = Place::new(&file(
+        settings,
+        "touch begun; until test -f go; do sleep 0.05; done",
+        "touch $OUT/x",
+    ))
+    .await;
     let queued = place.build().await;
     let (build, asked) = (queued.id, Resources { cpu_millis: 4000, memory: ByteSize(4 << 30) });
-    assert_eq!((queued.state, queued.resources, queued.attempts[0].phases.len()), (BuildState::Queued, asked, 1));
+    assert_eq!(
+        (queued.state, queued.resources, queued.attempts[0].phases.len()),
+        (BuildState::Queued, asked, 1)
+    );
     place.state.say(BuildAction::Assign { build, runner: "r1".parse().unwrap() }).unwrap();
     let folder = place.root.join(format!("runner/attempts/{build}-2"));
     let look = async {
         let begun = folder.join("disk/workspace/begun");
         eventually("the phase runs", || begun.exists()).await;
-        let pid = swell_sandbox::shim::read_process(&folder.join("log/002-build"), "child.pid").unwrap().unwrap().pid;
+        let pid = swell_sandbox::shim::read_process(&folder.join("log/002-build"), "child.pid")
+            .unwrap()
+            .unwrap()
+            .pid;
         let limits = [
             group_limits(pid, "memory", "memory.limit_in_bytes", "memory.max"),
             group_limits(pid, "cpu", "cpu.cfs_quota_us", "cpu.max"),
@@ -146,7 +208,10 @@ async fn greedy_build_is_scheduled_again_and_runs_within_the_caps_with_ids_of_it
     let spec = swell_sandbox::shim::ShimSpec::read(&folder.join("log/002-build")).unwrap();
     assert!(spec.time_limit.unwrap() <= CAPS.each.timeout);
     let log = place.log_text(&built).await;
-    assert!(log.contains("[build].disk is 1TiB, but this runner gives 1GiB (`build_disk_max`)"), "{log}");
+    assert!(
+        log.contains("[build].disk is 1TiB, but this runner gives 1GiB (`build_disk_max`)"),
+        "{log}"
+    );
 
     let other_runner = Place::new(GOOD).await;
     let other = other_runner.build().await.id;
@@ -166,7 +231,12 @@ async fn success_counts_although_the_runner_restarted_before_its_phases_were_rep
     fs::write(&place.state.file, before_reports).unwrap();
     let after = Place::open(&place.root, Level::Full).await;
     let built = after.run_to_end(build).await;
-    assert_eq!((built.state, built.attempts.len()), (BuildState::ReadyToDeploy, 1), "{:?}", built.attempts);
+    assert_eq!(
+        (built.state, built.attempts.len()),
+        (BuildState::ReadyToDeploy, 1),
+        "{:?}",
+        built.attempts
+    );
     after.close().await;
 }
 
@@ -182,7 +252,12 @@ async fn success_is_reported_although_the_disk_is_too_full_to_record_it() {
     }
     let after = Place::open(&place.root, Level::Full).await;
     let built = after.run_to_end(build).await;
-    assert_eq!((built.state, built.attempts[0].log), (BuildState::ReadyToDeploy, None), "{:?}", built.attempts);
+    assert_eq!(
+        (built.state, built.attempts[0].log),
+        (BuildState::ReadyToDeploy, None),
+        "{:?}",
+        built.attempts
+    );
     assert!(!folder.join("end").exists() && !folder.join("log.part").exists());
     after.close().await;
 }

@@ -8,7 +8,10 @@ pub fn secrets(names: Vec<String>) -> Result<AttemptSecrets, ClusterError> {
     if names.iter().any(|name| name == "missing") {
         return Err(ClusterError::Refused("no secret `missing`".into()));
     }
-    Ok(names.into_iter().map(|name| (name.clone(), SecretValue(format!("value-of-{name}").into_bytes()))).collect())
+    Ok(names
+        .into_iter()
+        .map(|name| (name.clone(), SecretValue(format!("value-of-{name}").into_bytes())))
+        .collect())
 }
 
 const WITH_SECRETS: &str = r#"
@@ -34,35 +37,56 @@ async fn secret_is_read_only_in_the_phase_that_names_it_and_masked_in_all_across
     needs_isolation!();
     let place = Place::new(WITH_SECRETS).await;
     let build = place.assign(&place.head());
-    let killed = child_command(&place, build, Some("attempt::phase_started")).stdout(Stdio::null()).status().unwrap();
+    let killed = child_command(&place, build, Some("attempt::phase_started"))
+        .stdout(Stdio::null())
+        .status()
+        .unwrap();
     assert_eq!(killed.signal(), Some(9));
     let after = Place::open(&place.root, Level::Full).await;
     let build = after.run_to_end(build).await;
     let log = after.log_text(&build).await;
-    for line in ["build has first on tmpfs: [masked secret]\n", "test finds [masked secret]\n", "package has second\n"] {
+    for line in [
+        "build has first on tmpfs: [masked secret]\n",
+        "test finds [masked secret]\n",
+        "package has second\n",
+    ] {
         assert!(log.contains(line), "{line} in {log}");
     }
     assert_eq!(log.matches("Read-only file system").count(), 4, "{log}");
-    assert!(failure(&build).reason.contains("[masked secret]") && !format!("{log}{build:?}").contains("value-of"), "{build:?}");
+    assert!(
+        failure(&build).reason.contains("[masked secret]")
+            && !format!("{log}{build:?}").contains("value-of"),
+        "{build:?}"
+    );
     after.close().await;
 }
 
 #[tokio::test]
 async fn missing_secret_of_the_last_phase_is_named_before_the_first() {
-    let place = Place::new("[build]\nrun = 'true'\n[package]\nrun = 'true'\nsecrets = ['missing']").await;
+    let place =
+        Place::new("[build]\nrun = 'true'\n[package]\nrun = 'true'\nsecrets = ['missing']").await;
     let build = place.build().await;
-    assert_eq!((build.state, failure(&build).reason.as_str()), (BuildState::BuildFailed, "no secret `missing`"));
+    assert_eq!(
+        (build.state, failure(&build).reason.as_str()),
+        (BuildState::BuildFailed, "no secret `missing`")
+    );
     assert!(!place.log_text(&build).await.contains("running"));
     place.close().await;
 }
 
 #[tokio::test]
 async fn build_without_isolation_has_its_secrets_in_memory_until_its_phase_ends() {
-    let place = Place::new("[package]\nsecrets = ['key']\nrun = 'cd -P $SWELL_SECRETS; pwd; cat key; exit 1'").await;
+    let place = Place::new(
+        "[package]\nsecrets = ['key']\nrun = 'cd -P $SWELL_SECRETS; pwd; cat key; exit 1'",
+    )
+    .await;
     let bare = Place::open(&place.root, Level::None { why: "a test".into() }).await;
     let output = failure(&bare.build().await).output;
     let folder = output.strip_suffix("\n[masked secret]").expect(&output);
-    assert!(folder.starts_with("/dev/shm/") && !Path::new(folder).parent().unwrap().exists(), "{output}");
+    assert!(
+        folder.starts_with("/dev/shm/") && !Path::new(folder).parent().unwrap().exists(),
+        "{output}"
+    );
     bare.close().await;
 }
 
@@ -71,11 +95,22 @@ async fn reports_that_are_links_pipes_or_huge_are_named_and_fail_no_build() {
     needs_isolation!();
     let script = "echo '<testsuite><testcase/></testsuite>' > good.xml; ln -s good.xml link.xml; ln -s . loop; mkfifo pipe.xml; \
                   truncate -s 10G huge.xml; echo '<testsuite>' > cut.xml";
-    let place = Place::new(&format!("[test]\nrun = {script:?}\nreports = ['./**/*.xml']\n[package]\nrun = 'touch $OUT/x'")).await;
+    let place = Place::new(&format!(
+        "[test]\nrun = {script:?}\nreports = ['./**/*.xml']\n[package]\nrun = 'touch $OUT/x'"
+    ))
+    .await;
     let build = place.build().await;
     let (log, tests) = (place.log_text(&build).await, build.attempts[0].facts.tests.unwrap());
-    assert_eq!((build.state, tests.passed, tests.unread_reports), (BuildState::ReadyToDeploy, 1, 4), "{log}");
-    assert!(log.contains("\"huge.xml\": it is larger than 32MiB") && log.contains("\"link.xml\": it is a link"), "{log}");
+    assert_eq!(
+        (build.state, tests.passed, tests.unread_reports),
+        (BuildState::ReadyToDeploy, 1, 4),
+        "{log}"
+    );
+    assert!(
+        log.contains("\"huge.xml\": it is larger than 32MiB")
+            && log.contains("\"link.xml\": it is a link"),
+        "{log}"
+    );
     place.close().await;
 }
 
@@ -86,9 +121,14 @@ async fn log_of_a_gibibyte_with_a_line_of_100_mebibytes_is_cut_and_says_so() {
     let place = Place::new(&format!("[package]\nrun = {script:?}")).await;
     let build = place.build().await;
     let BuildFailure { reason, output, .. } = failure(&build);
-    assert!(reason.contains('3') && output.len() <= 4096 && output.contains("counted, not kept"), "{reason}: {output}");
+    assert!(
+        reason.contains('3') && output.len() <= 4096 && output.contains("counted, not kept"),
+        "{reason}: {output}"
+    );
     assert!(output.contains("the command printed 1073741824 bytes"), "{output}");
-    let read = async |start, tail| read_log(place.content.clone(), build.attempts[0].log.unwrap(), start, tail).await.unwrap();
+    let read = async |start, tail| {
+        read_log(place.content.clone(), build.attempts[0].log.unwrap(), start, tail).await.unwrap()
+    };
     let within_line = read(50 << 20, None).await.skip(1).try_next().await.unwrap().unwrap();
     assert!(within_line.text == "x".repeat(16 << 10));
     let last = read(0, Some(1)).await.try_next().await.unwrap().unwrap();

@@ -21,8 +21,7 @@ pub(super) fn shell(place: &Place, script: &str) -> String {
 #[tokio::test]
 async fn submodules_and_lfs_files_are_checked_out_unless_the_commit_leaves_them_out() {
     needs_isolation!();
-    let check =
-        "git submodule update --init; git diff --exit-code; echo found $(cat vendor/lib/a.bin) $(head -c 7 vendor/lib/b.bin)";
+    let check = "git submodule update --init; git diff --exit-code; echo found $(cat vendor/lib/a.bin) $(head -c 7 vendor/lib/b.bin)";
     let place = Place::new(&format!("[package]\nrun = '{check}; touch $OUT/x'\n")).await;
     let script = "git init -q lib; cd lib; git lfs install --local; git lfs track '*.bin'; echo large > a.bin; echo huge > b.bin
         git config -f .lfsconfig lfs.fetchexclude b.bin; git add .; git commit -m lib; cd ..
@@ -48,7 +47,10 @@ async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
         ("nest x http://127.0.0.1:1/x $C", "http_roots"),
         ("nest x 'ext::sh -c id' $C", "submodule `x`: `url`: it is not a repository's address"),
         ("nest x https://ada:hunter2@127.0.0.1:1/x $C", "holds credentials"),
-        ("git config -f .gitmodules submodule.x.path ../x; git add .gitmodules", "not a folder of the repository"),
+        (
+            "git config -f .gitmodules submodule.x.path ../x; git add .gitmodules",
+            "not a folder of the repository",
+        ),
         (
             "echo '* filter=lfs' > .gitattributes; git config -f .lfsconfig lfs.url file:///etc; git add .lfsconfig .gitattributes",
             "local_roots",
@@ -61,7 +63,10 @@ async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
     ] {
         shell(&place, &format!("C={first}; git reset --hard $C; {change}; git commit -m hostile"));
         let failure = failure(&place.build().await);
-        assert!(failure.reason.contains(reason) && !failure.reason.contains("hunter2"), "{change}: {failure:?}");
+        assert!(
+            failure.reason.contains(reason) && !failure.reason.contains("hunter2"),
+            "{change}: {failure:?}"
+        );
     }
 
     // A tree that has `x` twice: as a submodule, and as a link to a folder of the runner.
@@ -72,7 +77,10 @@ async fn submodule_or_lfs_server_reaches_no_more_than_a_source() {
         outside.path().display()
     );
     shell(&place, &script);
-    assert_eq!(failure(&place.build().await).reason, "submodule `x`: its path is not a folder of the repository");
+    assert_eq!(
+        failure(&place.build().await).reason,
+        "submodule `x`: its path is not a folder of the repository"
+    );
     assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
     place.close().await;
 }
@@ -86,11 +94,19 @@ async fn source_that_is_away_for_two_seconds_costs_no_attempt() {
     let damaged = place.root.join("repository/.git/packed-refs");
     fs::write(&damaged, "damaged\n").unwrap();
     let outage = async {
-        eventually("the checkout begins", || !place.state.build(build).attempts[0].phases.is_empty()).await;
+        eventually("the checkout begins", || {
+            !place.state.build(build).attempts[0].phases.is_empty()
+        })
+        .await;
         tokio::time::sleep(Duration::from_secs(2)).await;
         fs::remove_file(&damaged).unwrap();
     };
     let (built, ()) = tokio::join!(place.run_to_end(build), outage);
-    assert_eq!((built.state, built.attempts.len()), (BuildState::ReadyToDeploy, 1), "{:?}", built.attempts);
+    assert_eq!(
+        (built.state, built.attempts.len()),
+        (BuildState::ReadyToDeploy, 1),
+        "{:?}",
+        built.attempts
+    );
     place.close().await;
 }

@@ -17,8 +17,11 @@ fn examples_build_and_pass_their_own_checks_also_when_broken() {
         }
         let installed = format!("prefix={}", copy.path().join("out").display());
         for target in [&["check"][..], &["install", &installed]] {
-            let output = Command::new("make").current_dir(copy.path()).args(target).output().unwrap();
-            let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).join("\n");
+            let output =
+                Command::new("make").current_dir(copy.path()).args(target).output().unwrap();
+            let said = [output.stdout, output.stderr]
+                .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+                .join("\n");
             assert!(output.status.success(), "make {target:?} in examples/{name}:\n{said}");
         }
         assert!(copy.path().join("out/bin").exists());

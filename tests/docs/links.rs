@@ -1,4 +1,5 @@
-//! Every relative link, anchor and image of a Markdown file exists, and so does every page that source or configuration names.
+//! Every relative link, anchor and image of a Markdown file exists, and so does every page that
+//! source or configuration names.
 //!
 //! It must not use the network, so links to other sites are not checked.
 
@@ -20,14 +21,21 @@ impl Page {
     fn of(text: &str) -> Self {
         let mut page = Self::default();
         let mut heading = String::new();
-        for (event, range) in Parser::new_ext(text, Options::ENABLE_TABLES | Options::ENABLE_FOOTNOTES).into_offset_iter() {
+        for (event, range) in
+            Parser::new_ext(text, Options::ENABLE_TABLES | Options::ENABLE_FOOTNOTES)
+                .into_offset_iter()
+        {
             match event {
                 Event::Start(Tag::Link { link_type: LinkType::Email, .. }) => {}
                 Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
                     page.links.push((range.start, dest_url.into_string()));
                 }
                 Event::Html(html) | Event::InlineHtml(html) => {
-                    page.links.extend(attributes(&html, &["href", "src"]).into_iter().map(|target| (range.start, target)));
+                    page.links.extend(
+                        attributes(&html, &["href", "src"])
+                            .into_iter()
+                            .map(|target| (range.start, target)),
+                    );
                     page.anchors.extend(attributes(&html, &["id", "name"]));
                 }
                 Event::Start(Tag::Heading { .. }) => heading.clear(),
@@ -52,7 +60,10 @@ impl Page {
 
 /// The anchor that GitHub gives a heading.
 pub fn slug(heading: &str) -> String {
-    heading.to_lowercase().replace(' ', "-").replace(|c: char| !(c.is_alphanumeric() || c == '-' || c == '_'), "")
+    heading
+        .to_lowercase()
+        .replace(' ', "-")
+        .replace(|c: char| !(c.is_alphanumeric() || c == '-' || c == '_'), "")
 }
 
 /// The values of the HTML attributes with one of these names.
@@ -66,12 +77,14 @@ fn attributes(html: &str, names: &[&str]) -> Vec<String> {
     values
 }
 
-/// The path within the repository that a link in `file` leads to; none if the link leaves the repository.
+/// The path within the repository that a link in `file` leads to; none if the link leaves the
+/// repository.
 fn resolve(file: &str, link: &str) -> Option<String> {
     if link.is_empty() {
         return Some(file.to_owned());
     }
-    let mut parts: Vec<&str> = if link.starts_with('/') { Vec::new() } else { file.split('/').collect() };
+    let mut parts: Vec<&str> =
+        if link.starts_with('/') { Vec::new() } else { file.split('/').collect() };
     parts.pop();
     for part in link.split('/').filter(|part| !["", "."].contains(part)) {
         if part == ".." {
@@ -84,26 +97,39 @@ fn resolve(file: &str, link: &str) -> Option<String> {
 }
 
 /// Why a link in `file` is broken, if it is.
-fn fault(files: &Files, pages: &BTreeMap<&str, Page>, file: &str, target: &str) -> Option<&'static str> {
+fn fault(
+    files: &Files,
+    pages: &BTreeMap<&str, Page>,
+    file: &str,
+    target: &str,
+) -> Option<&'static str> {
     let (link, anchor) = target.split_once('#').unwrap_or((target, ""));
     if link.contains(':') || link.starts_with("//") {
         return None;
     }
     let Some(path) = resolve(file, link) else { return Some("leads out of the repository") };
     let directory = format!("{path}/");
-    if !(path.is_empty() || files.contains_key(&path) || files.keys().any(|other| other.starts_with(&directory))) {
+    if !(path.is_empty()
+        || files.contains_key(&path)
+        || files.keys().any(|other| other.starts_with(&directory)))
+    {
         return Some("does not exist");
     }
     let page = pages.get(path.as_str())?;
-    (!anchor.is_empty() && !page.anchors.contains(anchor)).then_some("names no heading of that page")
+    (!anchor.is_empty() && !page.anchors.contains(anchor))
+        .then_some("names no heading of that page")
 }
 
-/// The pages and images below docs/ that a text names, as links from the root of the repository, each with its offset.
+/// The pages and images below docs/ that a text names, as links from the root of the repository,
+/// each with its offset.
 fn mentions(text: &str) -> Vec<(usize, String)> {
     let is_of_path = |c: char| c.is_ascii_alphanumeric() || "/._-#".contains(c);
     let mut found = Vec::new();
-    for (offset, _) in text.match_indices("docs/").filter(|(offset, _)| !text[..*offset].ends_with(is_of_path)) {
-        let target = text[offset..].split(|c: char| !is_of_path(c)).next().unwrap().trim_end_matches('.');
+    for (offset, _) in
+        text.match_indices("docs/").filter(|(offset, _)| !text[..*offset].ends_with(is_of_path))
+    {
+        let target =
+            text[offset..].split(|c: char| !is_of_path(c)).next().unwrap().trim_end_matches('.');
         let path = target.split('#').next().unwrap();
         if [".md", ".png", ".svg"].iter().any(|extension| path.ends_with(*extension)) {
             found.push((offset, format!("/{target}")));
@@ -115,11 +141,13 @@ fn mentions(text: &str) -> Vec<(usize, String)> {
 /// Each broken link as `FILE:LINE: TARGET FAULT`.
 fn broken(files: &Files) -> Vec<String> {
     let markdown = files.iter().filter(|(file, _)| file.ends_with(".md"));
-    let pages: BTreeMap<&str, Page> = markdown.map(|(file, text)| (file.as_str(), Page::of(text))).collect();
+    let pages: BTreeMap<&str, Page> =
+        markdown.map(|(file, text)| (file.as_str(), Page::of(text))).collect();
     let mut found = Vec::new();
     // This file plants broken links.
     for (file, text) in files.iter().filter(|(file, _)| file.as_str() != file!()) {
-        let links = pages.get(file.as_str()).map_or_else(|| mentions(text), |page| page.links.clone());
+        let links =
+            pages.get(file.as_str()).map_or_else(|| mentions(text), |page| page.links.clone());
         for (offset, target) in links {
             if let Some(fault) = fault(files, &pages, file, &target) {
                 found.push(format!("{file}:{}: {target} {fault}", line_at(text, offset)));
@@ -137,14 +165,20 @@ fn every_link_leads_somewhere() {
 
 /// What is broken in `file`, beside a guide and an image.
 fn broken_in(file: &str, text: &str) -> Vec<String> {
-    let guide =
-        "# Roll back\n\n## What `swell why` says: (really)?\n\n## Roll back\n\n<a id=\"end\"></a>\n\n```sh\n# comment\n```\n";
-    broken(&repository::planted(&[("docs/guides/a.md", guide), ("docs/images/a.png", ""), (file, text)]))
+    let guide = "# Roll back\n\n## What `swell why` says: (really)?\n\n## Roll back\n\n<a id=\"end\"></a>\n\n```sh\n# comment\n```\n";
+    broken(&repository::planted(&[
+        ("docs/guides/a.md", guide),
+        ("docs/images/a.png", ""),
+        (file, text),
+    ]))
 }
 
 #[test]
 fn planted_broken_links_are_caught() {
-    assert_eq!(broken_in("README.md", "one\n\n[two](docs/b.md)"), ["README.md:3: docs/b.md does not exist"]);
+    assert_eq!(
+        broken_in("README.md", "one\n\n[two](docs/b.md)"),
+        ["README.md:3: docs/b.md does not exist"]
+    );
     for text in [
         "[a](a.md)",
         "[a](guides/A.md)",
@@ -170,5 +204,8 @@ fn links_that_lead_somewhere_pass() {
                 [a](guides/a.md#what-swell-why-says-really) [a](guides/a.md#end) ![a](images/a.png) \
                 [a](https://example.org/b.md#c) <ada@example.org> `[a](b.md)`";
     assert_eq!(broken_in("docs/README.md", page), [""; 0]);
-    assert_eq!(broken_in("src/main.rs", "// docs/guides/a.md#end. docs/** https://example.org/docs/b.md"), [""; 0]);
+    assert_eq!(
+        broken_in("src/main.rs", "// docs/guides/a.md#end. docs/** https://example.org/docs/b.md"),
+        [""; 0]
+    );
 }

@@ -1,4 +1,5 @@
-//! Every pipeline file that people may copy is valid: those of the examples, and the complete ones in Markdown files.
+//! Every pipeline file that people may copy is valid: those of the examples, and the complete ones
+//! in Markdown files.
 //!
 //! It must not know the rules of pipeline files.
 
@@ -14,11 +15,17 @@ const FIRST_LINE: &str = "# swell.toml";
 fn pipeline_files(files: &Files) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for (file, text) in files {
-        if file == "config/swell.example.toml" || (file.starts_with("examples/") && file.ends_with("/swell.toml")) {
+        if file == "config/swell.example.toml"
+            || (file.starts_with("examples/") && file.ends_with("/swell.toml"))
+        {
             found.push((file.clone(), text.clone()));
         } else if file.ends_with(".md") {
-            let whole = toml_blocks(text).into_iter().filter(|(_, block)| block.lines().next() == Some(FIRST_LINE));
-            found.extend(whole.map(|(line, block)| (format!("{file}, block at line {line}"), block)));
+            let whole = toml_blocks(text)
+                .into_iter()
+                .filter(|(_, block)| block.lines().next() == Some(FIRST_LINE));
+            found.extend(
+                whole.map(|(line, block)| (format!("{file}, block at line {line}"), block)),
+            );
         }
     }
     found
@@ -30,7 +37,9 @@ fn toml_blocks(text: &str) -> Vec<(usize, String)> {
     let mut open: Option<(usize, String)> = None;
     for (event, range) in Parser::new(text).into_offset_iter() {
         match event {
-            Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))) if language.starts_with("toml") => {
+            Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language)))
+                if language.starts_with("toml") =>
+            {
                 open = Some((line_at(text, range.start), String::new()));
             }
             Event::Text(lines) => open.iter_mut().for_each(|(_, block)| block.push_str(&lines)),
@@ -43,14 +52,22 @@ fn toml_blocks(text: &str) -> Vec<(usize, String)> {
 
 /// What `swell validate` says of each file that is invalid.
 fn problems(found: &[(String, String)]) -> Vec<String> {
-    found.iter().filter_map(|(place, text)| PipelineFile::parse(text).err().map(|all| render_all(&all, place, text))).collect()
+    found
+        .iter()
+        .filter_map(|(place, text)| {
+            PipelineFile::parse(text).err().map(|all| render_all(&all, place, text))
+        })
+        .collect()
 }
 
 #[test]
 fn every_pipeline_file_is_valid() {
     let found = pipeline_files(&repository::files());
     for directory in ["config/", "docs/", "examples/"] {
-        assert!(found.iter().any(|(place, _)| place.starts_with(directory)), "no pipeline file was found in {directory}");
+        assert!(
+            found.iter().any(|(place, _)| place.starts_with(directory)),
+            "no pipeline file was found in {directory}"
+        );
     }
     let problems = problems(&found);
     assert!(problems.is_empty(), "{}", problems.join("\n"));
@@ -68,6 +85,10 @@ fn planted_invalid_files_are_caught_and_fragments_pass() {
         ("README.md", format!("```toml\n{invalid}```\n"), 0),
     ] {
         let problems = problems(&pipeline_files(&repository::planted(&[(file, text.as_str())])));
-        assert_eq!(problems.iter().filter(|problem| problem.contains("`memroy`")).count(), count, "{text}");
+        assert_eq!(
+            problems.iter().filter(|problem| problem.contains("`memroy`")).count(),
+            count,
+            "{text}"
+        );
     }
 }

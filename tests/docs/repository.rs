@@ -1,4 +1,5 @@
-//! The files of the repository that the tests are compiled from. It must not know what the files say.
+//! The files of the repository that the tests are compiled from. It must not know what the files
+//! say.
 
 use std::{
     collections::BTreeMap,
@@ -19,14 +20,19 @@ pub fn root() -> PathBuf {
 }
 
 pub fn read(file: &str) -> String {
-    fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("failed to read {file}: {error}"))
+    fs::read_to_string(root().join(file))
+        .unwrap_or_else(|error| panic!("failed to read {file}: {error}"))
 }
 
 pub fn files() -> Files {
     let root = root();
-    let is_foreign = |path: &Path| FOREIGN.iter().any(|name| path == root.join(name)) || path.join("CACHEDIR.TAG").exists();
+    let is_foreign = |path: &Path| {
+        FOREIGN.iter().any(|name| path == root.join(name)) || path.join("CACHEDIR.TAG").exists()
+    };
     let mut files = Files::new();
-    for entry in WalkDir::new(&root).min_depth(1).into_iter().filter_entry(|entry| !is_foreign(entry.path())) {
+    for entry in
+        WalkDir::new(&root).min_depth(1).into_iter().filter_entry(|entry| !is_foreign(entry.path()))
+    {
         let entry = entry.unwrap();
         if entry.file_type().is_file() {
             let name = entry.path().strip_prefix(&root).unwrap().to_str().unwrap();

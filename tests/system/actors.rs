@@ -13,7 +13,8 @@ const KINDS: [&str; 7] = ["scheduler", "pipeline", "build", "rollout", "leader",
 /// How many steps of each kind are tried.
 const STEPS: u32 = 12;
 
-/// How many clusters share the steps: each failure of an actor doubles the delay before it is started again.
+/// How many clusters share the steps: each failure of an actor doubles the delay before it is
+/// started again.
 const SHARES: u32 = 3;
 
 /// Panics at the steps of one share: `first`, `first + SHARES`, and so on, for each kind.
@@ -22,8 +23,10 @@ fn share(first: u32) {
         return;
     }
     let steps = || (first..=STEPS).step_by(SHARES as usize);
-    let planted: Vec<String> = KINDS.iter().flat_map(|kind| steps().map(move |step| format!("{kind}:{step}"))).collect();
-    let conditions = Conditions { env: vec![("SWELL_PANIC_AT", planted.join(","))], ..Conditions::default() };
+    let planted: Vec<String> =
+        KINDS.iter().flat_map(|kind| steps().map(move |step| format!("{kind}:{step}"))).collect();
+    let conditions =
+        Conditions { env: vec![("SWELL_PANIC_AT", planted.join(","))], ..Conditions::default() };
     let (mut dev, repo) = cluster_under(3, conditions);
     hurry(&repo);
     repo.push(&dev, "hello");
@@ -34,12 +37,18 @@ fn share(first: u32) {
     let bad = dev.ended_rollout("hello", 1);
     assert_eq!((&bad["state"], &bad["wave"]), (&"rolled-back".into(), &1.into()), "{bad:#}");
 
-    // Once: a build of one attempt for each push, a release and a rollout for each build, a verdict for each gate.
+    // Once: a build of one attempt for each push, a release and a rollout for each build, a verdict
+    // for each gate.
     let items = |path: &str| dev.get(path)["items"].as_array().unwrap().clone();
     let builds = items("/v1/builds?pipeline=hello&limit=100");
     let attempts: Vec<usize> = builds
         .iter()
-        .map(|build| dev.get(&format!("/v1/builds/{}", build["id"].as_str().unwrap()))["attempts"].as_array().unwrap().len())
+        .map(|build| {
+            dev.get(&format!("/v1/builds/{}", build["id"].as_str().unwrap()))["attempts"]
+                .as_array()
+                .unwrap()
+                .len()
+        })
         .collect();
     assert_eq!(attempts, [1, 1], "{builds:#?}");
     assert_eq!(items("/v1/rollouts?pipeline=hello&limit=100").len(), 2);
@@ -49,7 +58,11 @@ fn share(first: u32) {
         .iter()
         .map(|verdict| (verdict["wave"].as_u64().unwrap(), verdict["gate"].as_str().unwrap()))
         .collect();
-    assert_eq!(gates.iter().collect::<std::collections::BTreeSet<_>>().len(), gates.len(), "no gate is judged twice: {gates:?}");
+    assert_eq!(
+        gates.iter().collect::<std::collections::BTreeSet<_>>().len(),
+        gates.len(),
+        "no gate is judged twice: {gates:?}"
+    );
 
     let log = dev.log();
     let mut panicked = BTreeMap::<&str, u32>::new();
@@ -71,13 +84,16 @@ fn a_rollout_whose_actor_keeps_failing_says_so_until_it_works_again() {
         return;
     }
     let planted: Vec<String> = (1..=6).map(|step| format!("rollout:{step}")).collect();
-    let conditions = Conditions { env: vec![("SWELL_PANIC_AT", planted.join(","))], ..Conditions::default() };
+    let conditions =
+        Conditions { env: vec![("SWELL_PANIC_AT", planted.join(","))], ..Conditions::default() };
     let (mut dev, repo) = cluster_under(1, conditions);
     hurry(&repo);
     repo.push(&dev, "hello");
     dev.wait_until("the rollout says what it waits for", |dev| {
         let rollout = dev.try_get("/v1/rollouts/r1").unwrap_or_default();
-        rollout["waits_for"].as_str().is_some_and(|waits| waits.contains("its controller") && waits.contains("planted panic"))
+        rollout["waits_for"].as_str().is_some_and(|waits| {
+            waits.contains("its controller") && waits.contains("planted panic")
+        })
     });
     assert!(dev.ok(&["status", "r1"]).contains("where its controller keeps failing"));
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");

@@ -23,13 +23,18 @@ fn offline(servers: &Servers, server: u64, arguments: &[&str]) -> Command {
 fn assert_says(command: &mut Command, code: i32, expected: &str) {
     let output = command.output().unwrap();
     let said = text(&output.stdout) + &text(&output.stderr);
-    assert!(output.status.code() == Some(code) && said.contains(expected), "{command:?}: {}: {said}", output.status);
+    assert!(
+        output.status.code() == Some(code) && said.contains(expected),
+        "{command:?}: {}: {said}",
+        output.status
+    );
 }
 
 /// Kills the command at each of `points`, after which no server starts, and then lets it finish.
 fn finish_despite_crashes(servers: &Servers, server: u64, arguments: &[&str], points: &[&str]) {
     for point in points {
-        let output = offline(servers, server, arguments).env("SWELL_CRASH_AT", point).output().unwrap();
+        let output =
+            offline(servers, server, arguments).env("SWELL_CRASH_AT", point).output().unwrap();
         assert_eq!(output.status.signal(), Some(9), "{point}: {}", text(&output.stderr));
         assert_says(&mut servers.server_command(server), 2, "has not finished");
     }
@@ -51,19 +56,30 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     client.ok(&["pipeline", "create", "hello", "--repo", "hello"]);
     let repo = Repo::of(client.folder.path(), "hello", &example("hello"));
     hurry(&repo);
-    let page = || ask(client.gateway, HOST, "/").ok().filter(|(status, _)| *status == 200).map(|(_, page)| page);
+    let page = || {
+        ask(client.gateway, HOST, "/")
+            .ok()
+            .filter(|(status, _)| *status == 200)
+            .map(|(_, page)| page)
+    };
     let deploy = |version: &str, rollouts_before: usize| {
         repo.write("VERSION", version).commit(version);
         repo.push_until_taken(&client, "hello");
         assert_eq!(client.ended_rollout("hello", rollouts_before)["state"], "deployed");
-        client.wait_until("the version is served", |_| page().is_some_and(|page| page.contains(version)));
+        client.wait_until("the version is served", |_| {
+            page().is_some_and(|page| page.contains(version))
+        });
     };
     deploy("1001", 0);
 
     let doctor = || text(&client.swell(&["doctor"]).stdout);
     assert!(doctor().contains("warn  seal key"), "{}", doctor());
     client.ok(&["backup", "keygen", key]);
-    assert!(client.fails(&["backup", "create", file, "--to", key], 2).contains("no file of public keys"));
+    assert!(
+        client
+            .fails(&["backup", "create", file, "--to", key], 2)
+            .contains("no file of public keys")
+    );
     let follower = servers.at(servers.others(servers.leader())[0]);
     follower.ok(&["backup", "create", file, "--to", &path("key.pub")]);
     assert!(!doctor().contains("warn  "), "{}", doctor());
@@ -71,7 +87,11 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     let mut bytes = fs::read(file).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(flipped, bytes).unwrap();
-    assert!(client.fails(&["backup", "rehearse", flipped, "--key", key, "--in", here], 1).contains("damaged"));
+    assert!(
+        client
+            .fails(&["backup", "rehearse", flipped, "--key", key, "--in", here], 1)
+            .contains("damaged")
+    );
     let restore = ["backup", "restore", file, "--key", key, "--yes"];
     assert_says(&mut offline(&servers, 1, &restore), 1, "holds a server's data");
 
@@ -79,22 +99,37 @@ fn fleet_follows_a_cluster_that_is_restored_from_one_file_and_one_key() {
     deploy("1002", 1);
     let traffic = Traffic::start(client.gateway, HOST, 1);
     (1..=3).for_each(|server| servers.empty(server));
-    assert_says(&mut offline(&servers, 1, &["backup", "restore", flipped, "--key", key, "--yes"]), 1, "damaged");
-    assert_says(&mut offline(&servers, 1, &restore[..5]), 2, "targets return to the releases of that time");
+    assert_says(
+        &mut offline(&servers, 1, &["backup", "restore", flipped, "--key", key, "--yes"]),
+        1,
+        "damaged",
+    );
+    assert_says(
+        &mut offline(&servers, 1, &restore[..5]),
+        2,
+        "targets return to the releases of that time",
+    );
     assert_eq!(fs::read_dir(servers.data(1)).unwrap().count(), 0);
     finish_despite_crashes(&servers, 1, &restore, &["recovery::generation_begun"]);
-    client.wait_until("the release of the backup is served", |_| page().is_some_and(|page| page.contains("1001")));
+    client.wait_until("the release of the backup is served", |_| {
+        page().is_some_and(|page| page.contains("1001"))
+    });
     client.ok(&["audit", "verify"]);
     // Takes the numbers that the lost build, release and rollout had.
     deploy("1003", 1);
     assert_eq!(traffic.stop().failures.first(), None);
 
-    // A second restore of the same file outranks the first, and a new target gets the artifact from it.
+    // A second restore of the same file outranks the first, and a new target gets the artifact from
+    // it.
     servers.empty(1);
     finish_despite_crashes(&servers, 1, &restore, &[]);
-    client.wait_until("the release of the backup is served again", |_| page().is_some_and(|page| page.contains("1001")));
+    client.wait_until("the release of the backup is served again", |_| {
+        page().is_some_and(|page| page.contains("1001"))
+    });
     servers.add_agent(2, None);
-    client.wait_until("the new target runs it", |client| !instances_below(client, &servers.data("web-2")).is_empty());
+    client.wait_until("the new target runs it", |client| {
+        !instances_below(client, &servers.data("web-2")).is_empty()
+    });
 }
 
 #[test]
@@ -104,7 +139,9 @@ fn survivor_recovers_all_that_it_acknowledged_and_refuses_stale_servers() {
     let [survivor, stale] = servers.others(leader)[..] else { panic!("there are three servers") };
     let (client, recover) = (servers.at(survivor), ["cluster", "recover", "--yes"]);
     servers.add_gateway(None);
-    servers.wait_until("the gateway has joined", |servers| servers.log("gateway").contains("session opened"));
+    servers.wait_until("the gateway has joined", |servers| {
+        servers.log("gateway").contains("session opened")
+    });
     assert_says(&mut offline(&servers, survivor, &recover), 1, "no server may be running");
     let exported = client.folder.path().join("seal.key");
     client.ok(&["cluster", "seal-key", "export", &exported.to_string_lossy()]);
@@ -117,15 +154,28 @@ fn survivor_recovers_all_that_it_acknowledged_and_refuses_stale_servers() {
     fs::remove_file(&seal_key).unwrap();
     assert_says(&mut offline(&servers, survivor, &recover), 1, "seal key");
     fs::copy(exported, seal_key).unwrap();
-    assert_says(&mut offline(&servers, survivor, &recover[..2]), 2, "the former servers (1, 2, 3) are refused");
+    assert_says(
+        &mut offline(&servers, survivor, &recover[..2]),
+        2,
+        "the former servers (1, 2, 3) are refused",
+    );
     let sessions = servers.log("gateway").matches("session opened").count();
-    finish_despite_crashes(&servers, survivor, &recover, &["storage::before_snapshot", "recovery::generation_begun"]);
+    finish_despite_crashes(
+        &servers,
+        survivor,
+        &recover,
+        &["storage::before_snapshot", "recovery::generation_begun"],
+    );
     client.ok(&["repo", "show", "last"]);
     assert!(servers.id(survivor) > 3);
-    servers.wait_until("the gateway follows", |servers| servers.log("gateway").matches("session opened").count() > sessions);
+    servers.wait_until("the gateway follows", |servers| {
+        servers.log("gateway").matches("session opened").count() > sessions
+    });
 
     servers.restart(stale);
-    servers.wait_until("the stale server is told why", |servers| servers.log(stale).contains("generation"));
+    servers.wait_until("the stale server is told why", |servers| {
+        servers.log(stale).contains("generation")
+    });
     client.ok(&["repo", "create", "next"]);
     assert_eq!(servers.at(stale).try_get("/v1/repositories/next"), None);
     servers.empty(stale);
@@ -140,7 +190,8 @@ fn push_to_servers_with_a_bucket_outlives_two_of_them_and_all_their_content() {
         return;
     }
     let bucket = Bucket::start();
-    let servers = Servers::start(Setup { server_config: bucket.server_config(), ..Setup::default() });
+    let servers =
+        Servers::start(Setup { server_config: bucket.server_config(), ..Setup::default() });
     let client = servers.at(3);
     client.ok(&["repo", "create", "shop"]);
     client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
@@ -160,7 +211,8 @@ fn push_to_servers_with_a_bucket_outlives_two_of_them_and_all_their_content() {
     let path = |name: &str| client.folder.path().join(name).display().to_string();
     client.ok(&["backup", "keygen", &path("key")]);
     client.ok(&["backup", "create", &path("backup"), "--to", &path("key.pub")]);
-    let rehearse = ["backup", "rehearse", &path("backup"), "--key", &path("key"), "--in", &path("")];
+    let rehearse =
+        ["backup", "rehearse", &path("backup"), "--key", &path("key"), "--in", &path("")];
     client.ok(&rehearse);
     client.ok(&["cluster", "ca", "rotate"]);
     assert!(client.fails(&rehearse, 1).contains("the CA was rotated since"));
@@ -173,12 +225,20 @@ fn schedule_keeps_the_newest_backups() {
     let (key, backups) = (folder.path().join("key"), folder.path().join("backups"));
     assert_says(Command::new(SWELL).args(["backup", "keygen"]).arg(&key), 0, "key.pub");
     let public = key.with_extension("pub");
-    let server_config = format!("[backup]\nfolder = {backups:?}\nrecipients = [{public:?}]\nevery = \"1s\"\nkeep = 2\n");
+    let server_config = format!(
+        "[backup]\nfolder = {backups:?}\nrecipients = [{public:?}]\nevery = \"1s\"\nkeep = 2\n"
+    );
     let servers = Servers::start(Setup { servers: 1, server_config, ..Setup::default() });
-    servers.wait_until("three backups were written", |servers| servers.log(1).matches("backup written").count() >= 3);
+    servers.wait_until("three backups were written", |servers| {
+        servers.log(1).matches("backup written").count() >= 3
+    });
     servers.stop(1);
     let files = fs::read_dir(backups).unwrap().map(|entry| entry.unwrap().path());
     let kept: Vec<_> = files.filter(|file| file.extension().is_some()).collect();
     assert_eq!(kept.len(), 2, "{kept:?}");
-    assert_says(Command::new(SWELL).args(["backup", "verify", "--key"]).args([&key, &kept[0]]), 0, "the backup is intact");
+    assert_says(
+        Command::new(SWELL).args(["backup", "verify", "--key"]).args([&key, &kept[0]]),
+        0,
+        "the backup is intact",
+    );
 }

@@ -19,14 +19,22 @@ impl Bucket {
     pub fn start() -> Self {
         let (folder, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
         fs::create_dir_all(folder.path().join("s3/swell")).unwrap();
-        fs::write(folder.path().join("credentials"), "aws_access_key_id = key\naws_secret_access_key = secret\n").unwrap();
-        let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder.path().join("s3")).unwrap());
+        fs::write(
+            folder.path().join("credentials"),
+            "aws_access_key_id = key\naws_secret_access_key = secret\n",
+        )
+        .unwrap();
+        let mut builder =
+            S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder.path().join("s3")).unwrap());
         builder.set_auth(SimpleAuth::from_single("key", "secret"));
-        let (service, listener) = (builder.build(), runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap());
+        let (service, listener) =
+            (builder.build(), runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap());
         let address = listener.local_addr().unwrap();
         runtime.spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
-                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), service.clone()));
+                tokio::spawn(
+                    http1::Builder::new().serve_connection(TokioIo::new(socket), service.clone()),
+                );
             }
         });
         Self { _runtime: runtime, address, folder }

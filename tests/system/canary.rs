@@ -1,4 +1,5 @@
-//! Releases that pass their probes are judged by their users' requests: bad ones go back without a person, and good ones go on.
+//! Releases that pass their probes are judged by their users' requests: bad ones go back without a
+//! person, and good ones go on.
 
 mod full;
 mod shop;
@@ -7,7 +8,8 @@ use self::shop::{CANARY, FAILS_HALF, Shop, assert_all_get, instances, users};
 use crate::harness::isolation_is_here;
 
 #[test]
-fn release_that_fails_half_of_its_requests_goes_back_and_a_good_one_can_be_rolled_back_without_a_restart() {
+fn release_that_fails_half_of_its_requests_goes_back_and_a_good_one_can_be_rolled_back_without_a_restart()
+ {
     if !isolation_is_here() {
         return;
     }
@@ -17,15 +19,29 @@ fn release_that_fails_half_of_its_requests_goes_back_and_a_good_one_can_be_rolle
     let why = dev.ok(&["why", "r2"]);
     assert!(why.contains("requests") && why.contains("5%"), "{why}");
     let bake = dev.get("/v1/rollouts/r2/analysis")["rounds"][0].clone();
-    assert!(bake["verdict"] == "fail" && bake["points"].as_array().is_some_and(|points| points.len() > 1), "{bake}");
+    assert!(
+        bake["verdict"] == "fail"
+            && bake["points"].as_array().is_some_and(|points| points.len() > 1),
+        "{bake}"
+    );
 
     shop.assert_deployed(&dev, &users, CANARY);
     let failures = users.so_far().failures.len();
     assert_eq!(instances(&dev).len(), 4, "the old release is warm on both targets");
     dev.ok(&["rollback", "shop", "--detach", "--why", "a test"]);
     let events = dev.get("/v1/why/r4")["events"].clone();
-    let kinds: Vec<_> = events.as_array().unwrap().iter().take(2).map(|event| event["kind"].as_str().unwrap()).collect();
-    assert_eq!(kinds, ["rollout.created", "rollout.traffic-shifted"], "traffic moves before the rollback is planned");
+    let kinds: Vec<_> = events
+        .as_array()
+        .unwrap()
+        .iter()
+        .take(2)
+        .map(|event| event["kind"].as_str().unwrap())
+        .collect();
+    assert_eq!(
+        kinds,
+        ["rollout.created", "rollout.traffic-shifted"],
+        "traffic moves before the rollback is planned"
+    );
     assert_all_get(&dev, &users, "shop 1");
     assert_eq!(dev.ended_rollout("shop", 3)["state"], "deployed");
     dev.wait_until("only the first instances are left", |dev| instances(dev) == first);

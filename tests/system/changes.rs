@@ -31,16 +31,32 @@ impl Running {
             "--config",
             "/dev/null",
         ]);
-        command.arg("--service-data").arg(dev.data().join("services/spare")).arg("--id-claims").arg(dev.data().join("ids"));
-        command.args(["--server", &dev.api.to_string(), "--data"]).arg(dev.data().join("agents/spare")).args(more);
-        Self(command.env("SWELL_TOKEN", token).stdin(Stdio::null()).stderr(dev.log_file()).spawn().unwrap())
+        command
+            .arg("--service-data")
+            .arg(dev.data().join("services/spare"))
+            .arg("--id-claims")
+            .arg(dev.data().join("ids"));
+        command
+            .args(["--server", &dev.api.to_string(), "--data"])
+            .arg(dev.data().join("agents/spare"))
+            .args(more);
+        Self(
+            command
+                .env("SWELL_TOKEN", token)
+                .stdin(Stdio::null())
+                .stderr(dev.log_file())
+                .spawn()
+                .unwrap(),
+        )
     }
 
     /// Waits until it has exited without an error, and the server knows that it is gone.
     fn ended(mut self, dev: &Dev, name: &str) {
         dev.wait_until("the agent has exited", |_| self.0.try_wait().unwrap().is_some());
         assert!(self.0.wait().unwrap().success());
-        dev.wait_until("it is away", |dev| dev.get(&format!("/v1/targets/{name}"))["state"] != "connected");
+        dev.wait_until("it is away", |dev| {
+            dev.get(&format!("/v1/targets/{name}"))["state"] != "connected"
+        });
     }
 }
 
@@ -53,7 +69,10 @@ impl Drop for Running {
 
 /// The processes that supervise instances for the agent with this folder.
 pub fn shims(dev: &Dev, agent: &str) -> Vec<i32> {
-    dev.processes(&["shim", &dev.data().join("agents").join(agent).join("pipelines").to_string_lossy()])
+    dev.processes(&[
+        "shim",
+        &dev.data().join("agents").join(agent).join("pipelines").to_string_lossy(),
+    ])
 }
 
 fn wait_until_serving(dev: &Dev, target: &str) {
@@ -72,25 +91,45 @@ fn targets_come_go_and_are_renamed_without_a_failed_request() {
     hurry(&repo);
     repo.push(&dev, "hello");
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");
-    dev.wait_until("the gateway routes to the service", |dev| matches!(ask(dev.gateway, HOST, "/"), Ok((200, _))));
+    dev.wait_until("the gateway routes to the service", |dev| {
+        matches!(ask(dev.gateway, HOST, "/"), Ok((200, _)))
+    });
     let traffic = Traffic::start(dev.gateway, HOST, 1);
 
     // Dependents are named first, and nothing stops without consent.
     let said = dev.fails(&["fleet", "drain", "web-1"], 2);
-    assert!(said.contains("hello stops on 1 target of production; no other target serves") && said.contains("--yes"), "{said}");
+    assert!(
+        said.contains("hello stops on 1 target of production; no other target serves")
+            && said.contains("--yes"),
+        "{said}"
+    );
     let said = dev.ok(&["undeploy", "hello", "-e", "production", "--dry-run"]);
     assert!(said.contains("a push deploys hello again"), "{said}");
-    for refused in [&["env", "rm", "production"][..], &["pipeline", "rm", "hello"], &["env", "rename", "production", "live"]] {
+    for refused in [
+        &["env", "rm", "production"][..],
+        &["pipeline", "rm", "hello"],
+        &["env", "rename", "production", "live"],
+    ] {
         let said = dev.fails(refused, 7);
         assert!(said.contains("swell undeploy hello --env production"), "{said}");
     }
     assert!(dev.fails(&["repo", "rm", "hello"], 7).contains("pipeline hello builds it"));
     let as_developer = ["pipeline", "edit", "hello", "--file", "other.toml"];
-    let refused = dev.command().env("SWELL_TOKEN", dev.token("developer")).args(as_developer).output().unwrap();
+    let refused = dev
+        .command()
+        .env("SWELL_TOKEN", dev.token("developer"))
+        .args(as_developer)
+        .output()
+        .unwrap();
     assert_eq!(refused.status.code(), Some(8), "{}", text(&refused.stderr));
 
     let token = dev.create_token(&["intruder", "--role", "agent"]);
-    let refused = dev.command().env("SWELL_TOKEN", token).args(["fleet", "drain", "web-1", "--yes"]).output().unwrap();
+    let refused = dev
+        .command()
+        .env("SWELL_TOKEN", token)
+        .args(["fleet", "drain", "web-1", "--yes"])
+        .output()
+        .unwrap();
     assert!(text(&refused.stderr).contains("only its own target"), "{}", text(&refused.stderr));
 
     let spare = Running::agent(&dev, "spare", &[]);
@@ -125,7 +164,11 @@ fn targets_come_go_and_are_renamed_without_a_failed_request() {
     for (name, has_it) in [("hello", false), ("greeter", true)] {
         let url = format!("http://ada:{}@{}/git/{name}", dev.token("developer"), dev.api);
         git(dev.folder.path(), &["init", "--quiet", name]);
-        assert_eq!(git(&dev.folder.path().join(name), &["fetch", &url, commit.trim()]).status.success(), has_it, "{name}");
+        assert_eq!(
+            git(&dev.folder.path().join(name), &["fetch", &url, commit.trim()]).status.success(),
+            has_it,
+            "{name}"
+        );
     }
     assert_eq!(traffic.stop().failures, Vec::<String>::new());
 
@@ -135,9 +178,14 @@ fn targets_come_go_and_are_renamed_without_a_failed_request() {
     assert!(said.contains("the sections for production in the pipeline file of hello"), "{said}");
     dev.ok(&["env", "rename", "production", "live", "--yes"]);
     let (history, why) = (dev.ok(&["history", "hello"]), dev.ok(&["why", "r1"]));
-    assert!(history.contains("r1") && history.contains("production") && why.contains("deployed"), "{history}{why}");
+    assert!(
+        history.contains("r1") && history.contains("production") && why.contains("deployed"),
+        "{history}{why}"
+    );
     dev.ok(&["deploy", "hello", "-e", "live"]);
-    dev.wait_until("it answers under the new name", |dev| matches!(ask(dev.gateway, "web.hello.live", "/"), Ok((200, _))));
+    dev.wait_until("it answers under the new name", |dev| {
+        matches!(ask(dev.gateway, "web.hello.live", "/"), Ok((200, _)))
+    });
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());
 }

@@ -1,7 +1,9 @@
-//! kill -9 of server, runner, gateway, agent, shim and instance at random moments of pushes, builds and rollouts: each push comes to its one right
-//! ending, no user notices anything, and nothing is left behind.
+//! kill -9 of server, runner, gateway, agent, shim and instance at random moments of pushes, builds
+//! and rollouts: each push comes to its one right ending, no user notices anything, and nothing is
+//! left behind.
 //!
-//! `SEED=N SEEDS=5 cargo nextest run --workspace --all-features -P full -E 'test(/^chaos/)'` repeats the round that began with seed N.
+//! `SEED=N SEEDS=5 cargo nextest run --workspace --all-features -P full -E 'test(/^chaos/)'`
+//! repeats the round that began with seed N.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +19,8 @@ const SEEDS: u64 = 30;
 /// How many are under way at once: each kill meets all of them, each at another step.
 const PIPELINES: u64 = 5;
 
-/// How long after the pushes began something may be killed: until the last of their rollouts is about to end.
+/// How long after the pushes began something may be killed: until the last of their rollouts is
+/// about to end.
 const KILLED_WITHIN_MS: u64 = 9_000;
 
 #[test]
@@ -26,13 +29,20 @@ fn pushes_end_right_and_users_notice_nothing_whatever_is_killed() {
         return;
     }
     let (first, seeds) = (number_from("SEED", 1), number_from("SEEDS", SEEDS));
-    let mut scene = Scene::set_up(PIPELINES.min(seeds) as usize, Conditions::default(), &Victim::ALL.map(Victim::name));
+    let mut scene = Scene::set_up(
+        PIPELINES.min(seeds) as usize,
+        Conditions::default(),
+        &Victim::ALL.map(Victim::name),
+    );
     let end = first + seeds;
     for seed in (first..end).step_by(PIPELINES as usize) {
         let mut dice = Dice::new(seed);
         // One of each kind, and the server twice.
-        let mut plan: Vec<(u64, Victim)> =
-            Victim::ALL.into_iter().chain([Victim::Server]).map(|victim| (dice.below(KILLED_WITHIN_MS), victim)).collect();
+        let mut plan: Vec<(u64, Victim)> = Victim::ALL
+            .into_iter()
+            .chain([Victim::Server])
+            .map(|victim| (dice.below(KILLED_WITHIN_MS), victim))
+            .collect();
         plan.sort_by_key(|(moment, _)| *moment);
         let target = format!("web-{}", 1 + seed / PIPELINES % 3);
         eprintln!("seed {seed}: kills on {target} after ms {plan:?}");

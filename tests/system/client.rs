@@ -1,4 +1,5 @@
-//! One server of a test's cluster as a user drives it: by `swell` and by the API. Must not know how the cluster was started.
+//! One server of a test's cluster as a user drives it: by `swell` and by the API. Must not know how
+//! the cluster was started.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,16 +50,34 @@ impl Client {
     /// Makes the folder of a cluster that will listen at these addresses.
     pub fn new(api: SocketAddr, gateway: SocketAddr) -> Self {
         let folder = Arc::new(tempfile::Builder::new().prefix("swell-").tempdir().unwrap());
-        // Services run as users of their own: they must be able to pass through the folders above theirs.
+        // Services run as users of their own: they must be able to pass through the folders above
+        // theirs.
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         std::fs::create_dir(folder.path().join("logs")).unwrap();
         let ports = ReservedPorts::reserve();
         let first_port = ports.first;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         // A connection that was kept may be one to a server that was killed since.
-        let http = reqwest::Client::builder().timeout(Duration::from_secs(10)).pool_max_idle_per_host(0).build().unwrap();
-        let shared = Arc::new(Shared { _ports: ports, tokens: Mutex::default(), has_failed: false.into(), http, runtime });
-        Self { admin_token_file: folder.path().join("data/server/tokens/admin"), folder, api, gateway, first_port, shared }
+        let http = reqwest::Client::builder()
+            .timeout(Duration::from_secs(10))
+            .pool_max_idle_per_host(0)
+            .build()
+            .unwrap();
+        let shared = Arc::new(Shared {
+            _ports: ports,
+            tokens: Mutex::default(),
+            has_failed: false.into(),
+            http,
+            runtime,
+        });
+        Self {
+            admin_token_file: folder.path().join("data/server/tokens/admin"),
+            folder,
+            api,
+            gateway,
+            first_port,
+            shared,
+        }
     }
 
     pub fn data(&self) -> PathBuf {
@@ -73,14 +92,20 @@ impl Client {
         std::fs::read_to_string(&self.admin_token_file).unwrap().trim().to_owned()
     }
 
-    /// The secret that `swell token create` prints for `arguments`; for the same ones always the same, also while no server runs.
+    /// The secret that `swell token create` prints for `arguments`; for the same ones always the
+    /// same, also while no server runs.
     pub fn create_token(&self, arguments: &[&str]) -> String {
         let create = || {
             let mut secret = String::new();
             self.wait_until("a token is created", |dev| {
                 let output = dev.swell(&[&["token", "create"], arguments].concat());
-                // Tests kill the server at any time: then it does not answer, or its first answer is lost.
-                assert!(matches!(output.status.code(), Some(0 | 7 | 9)), "{}", text(&output.stderr));
+                // Tests kill the server at any time: then it does not answer, or its first answer
+                // is lost.
+                assert!(
+                    matches!(output.status.code(), Some(0 | 7 | 9)),
+                    "{}",
+                    text(&output.stderr)
+                );
                 secret = text(&output.stdout).trim().to_owned();
                 output.status.success()
             });
@@ -97,8 +122,13 @@ impl Client {
     /// `swell`, as an admin, in an empty home.
     pub fn command(&self) -> Command {
         let mut command = Command::new(SWELL);
-        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", self.folder.path());
-        command.env("SWELL_ADDR", format!("http://{}", self.api)).env("SWELL_TOKEN", self.token("admin"));
+        command
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap())
+            .env("HOME", self.folder.path());
+        command
+            .env("SWELL_ADDR", format!("http://{}", self.api))
+            .env("SWELL_TOKEN", self.token("admin"));
         command.stdin(Stdio::null()).current_dir(self.folder.path());
         command
     }
@@ -126,7 +156,8 @@ impl Client {
         said
     }
 
-    /// Sends a request as an admin, once; `complete` adds to it. Returns the status and the body, as a string unless it is JSON.
+    /// Sends a request as an admin, once; `complete` adds to it. Returns the status and the body,
+    /// as a string unless it is JSON.
     pub fn request(
         &self,
         method: Method,
@@ -134,11 +165,18 @@ impl Client {
         complete: impl FnOnce(RequestBuilder) -> RequestBuilder,
     ) -> reqwest::Result<(u16, Value)> {
         let token = std::fs::read_to_string(&self.admin_token_file).unwrap_or_default();
-        let request = self.shared.http.request(method, format!("http://{}{path}", self.api)).bearer_auth(token.trim());
+        let request = self
+            .shared
+            .http
+            .request(method, format!("http://{}{path}", self.api))
+            .bearer_auth(token.trim());
         self.shared.runtime.block_on(async {
             let answer = complete(request).send().await?;
             let (status, body) = (answer.status().as_u16(), answer.bytes().await?);
-            Ok((status, serde_json::from_slice(&body).unwrap_or_else(|_| Value::String(text(&body)))))
+            Ok((
+                status,
+                serde_json::from_slice(&body).unwrap_or_else(|_| Value::String(text(&body))),
+            ))
         })
     }
 
@@ -163,10 +201,14 @@ impl Client {
     /// Waits for a condition, with a deadline.
     #[track_caller]
     pub fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
-        let max_wait = std::env::var("WAIT_MAX_S").map_or(WAIT_MAX, |secs| Duration::from_secs(secs.parse().unwrap()));
+        let max_wait = std::env::var("WAIT_MAX_S")
+            .map_or(WAIT_MAX, |secs| Duration::from_secs(secs.parse().unwrap()));
         let deadline = Instant::now() + max_wait;
         loop {
-            assert!(!self.shared.has_failed.load(Ordering::Relaxed), "another thread of the test has failed");
+            assert!(
+                !self.shared.has_failed.load(Ordering::Relaxed),
+                "another thread of the test has failed"
+            );
             if condition(self) {
                 return;
             }
@@ -180,20 +222,26 @@ impl Client {
         self.shared.has_failed.fetch_or(std::thread::panicking(), Ordering::Relaxed);
     }
 
-    /// Waits until the newest rollout of `pipeline` has ended, and returns it. `after` is the number of rollouts there were before.
+    /// Waits until the newest rollout of `pipeline` has ended, and returns it. `after` is the
+    /// number of rollouts there were before.
     #[track_caller]
     pub fn ended_rollout(&self, pipeline: &str, after: usize) -> Value {
         let path = format!("/v1/rollouts?pipeline={pipeline}&limit=500");
         let mut last = Value::Null;
-        self.wait_until(&format!("a rollout of {pipeline} has ended, beyond the {after} before; last seen: {last}"), |dev| {
-            let rollouts = dev.get(&path);
-            let items = rollouts["items"].as_array().unwrap();
-            if items.len() <= after || items.iter().any(|rollout| rollout["ended"] != true) {
-                return false;
-            }
-            last = items[0].clone();
-            true
-        });
+        self.wait_until(
+            &format!(
+                "a rollout of {pipeline} has ended, beyond the {after} before; last seen: {last}"
+            ),
+            |dev| {
+                let rollouts = dev.get(&path);
+                let items = rollouts["items"].as_array().unwrap();
+                if items.len() <= after || items.iter().any(|rollout| rollout["ended"] != true) {
+                    return false;
+                }
+                last = items[0].clone();
+                true
+            },
+        );
         self.get(&format!("/v1/rollouts/{}", last["id"].as_str().unwrap()))
     }
 
@@ -240,9 +288,10 @@ impl Client {
     #[track_caller]
     pub fn wait_for_agents(&self, agents: u16) {
         self.wait_until("every agent is connected", |dev| {
-            let connected = dev.get("/v1/targets?limit=500")["items"]
-                .as_array()
-                .map_or(0, |targets| targets.iter().filter(|target| target["state"] == "connected").count());
+            let connected =
+                dev.get("/v1/targets?limit=500")["items"].as_array().map_or(0, |targets| {
+                    targets.iter().filter(|target| target["state"] == "connected").count()
+                });
             connected == usize::from(agents)
         });
     }
@@ -258,7 +307,14 @@ impl Client {
 
     fn logs(&self) -> BTreeMap<String, String> {
         let files = std::fs::read_dir(self.log_path("")).unwrap().flatten();
-        files.map(|file| (file.file_name().to_string_lossy().into_owned(), text(&std::fs::read(file.path()).unwrap()))).collect()
+        files
+            .map(|file| {
+                (
+                    file.file_name().to_string_lossy().into_owned(),
+                    text(&std::fs::read(file.path()).unwrap()),
+                )
+            })
+            .collect()
     }
 
     /// Everything that the cluster's processes logged.
@@ -266,7 +322,8 @@ impl Client {
         self.logs().into_values().collect()
     }
 
-    /// Prints the end of each log and the bound ports on standard output, which the test runner shows before the message of a panic.
+    /// Prints the end of each log and the bound ports on standard output, which the test runner
+    /// shows before the message of a panic.
     pub fn print_diagnostics(&self) {
         let logs = self.logs();
         for (name, log) in &logs {
@@ -277,9 +334,14 @@ impl Client {
         self.print_bound_ports();
     }
 
-    /// Prints who has this test's ports, for when a service could not listen. A closed connection shows for a minute.
+    /// Prints who has this test's ports, for when a service could not listen. A closed connection
+    /// shows for a minute.
     fn print_bound_ports(&self) {
-        let filter = format!("sport >= :{} and sport < :{}", self.first_port, self.first_port + ReservedPorts::COUNT);
+        let filter = format!(
+            "sport >= :{} and sport < :{}",
+            self.first_port,
+            self.first_port + ReservedPorts::COUNT
+        );
         let Ok(listed) = Command::new("ss").args(["-tanpH", &filter]).output() else { return };
         println!("--- the first socket of each port and state ---");
         let mut seen = BTreeSet::new();

@@ -16,7 +16,12 @@ fn objects(servers: &Servers, server: u64) -> BTreeSet<OsString> {
 /// The debt of each server that answers.
 fn missing_counts(servers: &Servers, server: u64) -> Vec<u64> {
     let status = servers.at(server).get("/v1/cluster/servers");
-    status["servers"].as_array().unwrap().iter().filter_map(|member| member["content"]["missing_replicas"].as_u64()).collect()
+    status["servers"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(|member| member["content"]["missing_replicas"].as_u64())
+        .collect()
 }
 
 #[test]
@@ -29,7 +34,9 @@ fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_r
     let [victim, survivor] = servers.others(leader)[..] else { panic!("three servers run") };
     let client = servers.at(survivor);
     let (folder, token) = (client.folder.path(), client.token("developer"));
-    let url = |server: u64, name: &str| format!("http://ada:{token}@{}/git/{name}", servers.at(server).api);
+    let url = |server: u64, name: &str| {
+        format!("http://ada:{token}@{}/git/{name}", servers.at(server).api)
+    };
     let cloned = |server: u64, name: &str| {
         let clone = tempfile::tempdir().unwrap();
         let repo = Repo { path: clone.path().to_owned() };
@@ -39,7 +46,8 @@ fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_r
     client.ok(&["repo", "create", "shop"]);
     client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
     let repo = Repo::of(folder, "shop", &example("hello"));
-    let first = repo.write("swell.toml", "[package]\nrun = 'echo 1 > $OUT/version'\n").commit("first");
+    let first =
+        repo.write("swell.toml", "[package]\nrun = 'echo 1 > $OUT/version'\n").commit("first");
     repo.push(&servers.at(victim), "shop");
     servers.kill(victim);
     assert_eq!([cloned(survivor, "shop"), cloned(leader, "shop")], [first.as_str(); 2]);
@@ -53,11 +61,15 @@ fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_r
     std::fs::remove_dir_all(servers.data(victim).join("content")).unwrap();
     servers.restart(victim);
     servers.wait_ready(victim);
-    servers.wait_until("the copies are repaired", |servers| objects(servers, victim) == objects(servers, survivor));
+    servers.wait_until("the copies are repaired", |servers| {
+        objects(servers, victim) == objects(servers, survivor)
+    });
     servers.wait_until("no debt is left", |servers| missing_counts(servers, survivor) == [0; 3]);
 
-    // The push waits for the next leader, which reads a file that was pushed to another server or to itself.
-    let second = repo.write("swell.toml", "[package]\nrun = 'echo 2 > $OUT/version'\n").commit("second");
+    // The push waits for the next leader, which reads a file that was pushed to another server or
+    // to itself.
+    let second =
+        repo.write("swell.toml", "[package]\nrun = 'echo 2 > $OUT/version'\n").commit("second");
     servers.kill(leader);
     repo.push(&servers.at(victim), "shop");
     assert_eq!(cloned(survivor, "shop"), second);
@@ -69,11 +81,18 @@ fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_r
     });
     let pushes = std::thread::scope(|scope| {
         let path = &repo.path;
-        let threads =
-            rivals.each_ref().map(|(url, commit)| scope.spawn(move || git(path, &["push", url, &format!("{commit}:main")])));
+        let threads = rivals.each_ref().map(|(url, commit)| {
+            scope.spawn(move || git(path, &["push", url, &format!("{commit}:main")]))
+        });
         threads.map(|thread| thread.join().unwrap())
     });
-    assert_ne!(pushes[0].status.success(), pushes[1].status.success(), "{}{}", text(&pushes[0].stderr), text(&pushes[1].stderr));
+    assert_ne!(
+        pushes[0].status.success(),
+        pushes[1].status.success(),
+        "{}{}",
+        text(&pushes[0].stderr),
+        text(&pushes[1].stderr)
+    );
     let winner = rivals[usize::from(pushes[1].status.success())].1.as_str();
     assert_eq!([cloned(victim, "shop"), cloned(survivor, "shop")], [winner; 2]);
 
@@ -82,7 +101,9 @@ fn push_to_a_server_that_dies_is_built_and_cloned_elsewhere_and_its_copies_are_r
     servers.restart(leader);
     servers.wait_ready(leader);
     let has_cache = |server: u64| servers.data(server).join("repositories/shop.git").exists();
-    servers.wait_until("no server has the old cache", |servers| !servers.numbers().into_iter().any(has_cache));
+    servers.wait_until("no server has the old cache", |servers| {
+        !servers.numbers().into_iter().any(has_cache)
+    });
     assert_eq!(cloned(leader, "store"), winner);
 }
 
@@ -92,11 +113,24 @@ fn build_waits_at_the_high_water_mark_until_there_is_space() {
         return;
     }
     let server_config = "[content]\nhigh_water = '400MiB'\n".to_owned();
-    let servers = Servers::start(Setup { servers: 1, runners: 1, disk: Some("1g"), server_config, ..Setup::default() });
+    let servers = Servers::start(Setup {
+        servers: 1,
+        runners: 1,
+        disk: Some("1g"),
+        server_config,
+        ..Setup::default()
+    });
     let (client, filler) = (servers.at(1), servers.data(1).join("filler"));
     let free = swell_system::disk_space::of(&servers.data(1)).unwrap().free;
-    nix::fcntl::posix_fallocate(std::fs::File::create(&filler).unwrap(), 0, free as i64 - (380 << 20)).unwrap();
-    client.wait_until("people are told", |client| client.ok(&["events"]).contains("cluster.content-level-changed"));
+    nix::fcntl::posix_fallocate(
+        std::fs::File::create(&filler).unwrap(),
+        0,
+        free as i64 - (380 << 20),
+    )
+    .unwrap();
+    client.wait_until("people are told", |client| {
+        client.ok(&["events"]).contains("cluster.content-level-changed")
+    });
     let build = push_build(&client, "shop", "run = 'true'");
     assert!(client.ok(&["why", &build]).contains("high water mark"));
     std::fs::remove_file(filler).unwrap();
@@ -124,5 +158,9 @@ fn silent_server_with_the_only_copy_of_a_push_is_not_removed() {
 
     let path = |name: &str| client.folder.path().join(name).display().to_string();
     client.ok(&["backup", "keygen", &path("key")]);
-    assert!(client.fails(&["backup", "create", &path("backup"), "--to", &path("key.pub")], 1).contains("lacks 1 object"));
+    assert!(
+        client
+            .fails(&["backup", "create", &path("backup"), "--to", &path("key.pub")], 1)
+            .contains("lacks 1 object")
+    );
 }

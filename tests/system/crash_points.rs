@@ -1,4 +1,5 @@
-//! Processes die at every crash point on the way of a push: each push comes to its one right ending all the same.
+//! Processes die at every crash point on the way of a push: each push comes to its one right ending
+//! all the same.
 
 use std::{
     collections::BTreeSet,
@@ -13,9 +14,10 @@ use crate::{
 /// Parts of the program whose points lie on the way of a push.
 const ON_THE_WAY: [&str; 7] = ["agent", "attempt", "runtime", "shim", "storage", "store", "unpack"];
 
-/// Points that so few pushes do not reach. An agent records that an instance leaves before its successor came, and removes the folder of a
-/// pipeline, only when its release is not desired any more: `tests/agent` tries that. Snapshots are taken, and the log is purged, after
-/// thousands of entries, and are installed from other servers: `raft` and `storage` try those.
+/// Points that so few pushes do not reach. An agent records that an instance leaves before its
+/// successor came, and removes the folder of a pipeline, only when its release is not desired any
+/// more: `tests/agent` tries that. Snapshots are taken, and the log is purged, after thousands of
+/// entries, and are installed from other servers: `raft` and `storage` try those.
 const OFF_THE_WAY: [&str; 8] = [
     "agent::leave_recorded",
     "agent::left",
@@ -30,13 +32,15 @@ const OFF_THE_WAY: [&str; 8] = [
 /// How many pushes are under way at once.
 const PIPELINES: u64 = 4;
 
-/// In how many rounds of pushes the points are armed. Fewer would put so many of the shim's into one that a build runs out of attempts.
+/// In how many rounds of pushes the points are armed. Fewer would put so many of the shim's into
+/// one that a build runs out of attempts.
 const ROUNDS: usize = 4;
 
 /// When points that are armed must have been passed.
 const ROUNDS_MAX: usize = 8;
 
-/// Points that are armed by files with their names: the first process that passes one removes the file and dies.
+/// Points that are armed by files with their names: the first process that passes one removes the
+/// file and dies.
 struct CrashPoints {
     folder: tempfile::TempDir,
     all: Vec<String>,
@@ -49,7 +53,9 @@ impl CrashPoints {
         let mut all = BTreeSet::new();
         collect_points(&source, &mut all);
         assert!(OFF_THE_WAY.iter().all(|point| all.remove(*point)), "a point was renamed: {all:?}");
-        let is_on_the_way = |point: &String| point.split_once("::").is_some_and(|(part, _)| ON_THE_WAY.contains(&part));
+        let is_on_the_way = |point: &String| {
+            point.split_once("::").is_some_and(|(part, _)| ON_THE_WAY.contains(&part))
+        };
         let all: Vec<String> = all.into_iter().filter(is_on_the_way).collect();
         assert!(all.len() > 50, "crash points are not found in {}: {all:?}", source.display());
         Self { folder: tempfile::tempdir().unwrap(), all }
@@ -84,7 +90,10 @@ fn collect_points(folder: &Path, points: &mut BTreeSet<String>) {
             collect_points(&path, points);
         } else {
             let text = std::fs::read_to_string(&path).unwrap();
-            let names = text.split("swell_system::crash::point(\"").skip(1).filter_map(|rest| rest.split('"').next());
+            let names = text
+                .split("swell_system::crash::point(\"")
+                .skip(1)
+                .filter_map(|rest| rest.split('"').next());
             points.extend(names.map(str::to_owned));
         }
     }
@@ -96,7 +105,8 @@ fn pushes_end_right_and_users_notice_nothing_though_processes_die_at_every_crash
         return;
     }
     let points = CrashPoints::new();
-    let mut scene = Scene::set_up(PIPELINES as usize, points.conditions(), &["death at a crash point"]);
+    let mut scene =
+        Scene::set_up(PIPELINES as usize, points.conditions(), &["death at a crash point"]);
     let mut seed = 1;
     for round in 0..ROUNDS_MAX {
         if round < ROUNDS {

@@ -1,4 +1,5 @@
-//! The dashboard in Chromium. Each test runs one file of `ui/tests/`, which starts a cluster of its own.
+//! The dashboard in Chromium. Each test runs one file of `ui/tests/`, which starts a cluster of its
+//! own.
 
 use std::{env, path::Path, process::Command};
 
@@ -7,10 +8,16 @@ use crate::harness::{SWELL, isolation_is_here};
 /// Whether Chromium and the npm packages are installed. In CI they must be.
 fn browser_is_here(ui: &Path) -> bool {
     let chromium = env::var_os("CHROMIUM").unwrap_or_else(|| "chromium".into());
-    let is_here = ui.join("node_modules/playwright-core").is_dir() && Command::new(chromium).arg("--version").output().is_ok();
-    assert!(is_here || env::var_os("CI").is_none(), "Chromium or ui/node_modules is missing: run `cargo xtask setup`");
+    let is_here = ui.join("node_modules/playwright-core").is_dir()
+        && Command::new(chromium).arg("--version").output().is_ok();
+    assert!(
+        is_here || env::var_os("CI").is_none(),
+        "Chromium or ui/node_modules is missing: run `cargo xtask setup`"
+    );
     if !is_here {
-        eprintln!("SKIPPED: this test needs Chromium and ui/node_modules, which `cargo xtask setup` installs");
+        eprintln!(
+            "SKIPPED: this test needs Chromium and ui/node_modules, which `cargo xtask setup` installs"
+        );
     }
     is_here
 }
@@ -19,7 +26,10 @@ fn run(name: &str) {
     let ui = Path::new(&env::var("CARGO_MANIFEST_DIR").unwrap()).join("ui");
     if isolation_is_here() && browser_is_here(&ui) {
         let mut node = Command::new("node");
-        node.arg("--test").arg(format!("tests/{name}.test.mjs")).current_dir(ui).env("SWELL_PROGRAM", SWELL);
+        node.arg("--test")
+            .arg(format!("tests/{name}.test.mjs"))
+            .current_dir(ui)
+            .env("SWELL_PROGRAM", SWELL);
         assert!(node.status().unwrap().success(), "ui/tests/{name}.test.mjs failed");
     }
 }

@@ -1,4 +1,5 @@
-//! Artifacts reach real agents early, through caches and from each other, also while parts of that way fail.
+//! Artifacts reach real agents early, through caches and from each other, also while parts of that
+//! way fail.
 
 mod fleet;
 
@@ -18,15 +19,28 @@ fn one_server() -> Setup {
     Setup { servers: 1, ..Setup::default() }
 }
 
-/// The status with which the agent `asked` answers a request for a piece by somebody with the name and the key of `asking`.
+/// The status with which the agent `asked` answers a request for a piece by somebody with the name
+/// and the key of `asking`.
 fn ask_for_piece(fleet: &Fleet, asking: &str, asked: &str, digest: &str) -> u16 {
     let key = |name: &str| PeerKey::open(&fleet.servers.data(name)).unwrap();
-    let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(key(asking).client_config(key(asked).hash()));
+    let client = reqwest::Client::builder()
+        .no_proxy()
+        .tls_backend_preconfigured(key(asking).client_config(key(asked).hash()));
     let area = if asked == "cache" { "cache" } else { "swarm" };
-    let url = format!("https://{}:{PEER_PORT}/{area}/{digest}/pieces/0", fleet.machines[asked].address);
+    let url =
+        format!("https://{}:{PEER_PORT}/{area}/{digest}/pieces/0", fleet.machines[asked].address);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        client.build().unwrap().get(url).header("swell-target", asking).send().await.unwrap().status().as_u16()
+        client
+            .build()
+            .unwrap()
+            .get(url)
+            .header("swell-target", asking)
+            .send()
+            .await
+            .unwrap()
+            .status()
+            .as_u16()
     })
 }
 
@@ -43,21 +57,34 @@ fn artifact_spreads_during_the_bake_and_only_to_those_who_may_have_it() {
     fleet.wait_for_complete(&rollout, 4);
     let status = fleet.swell(&format!("status {rollout}"));
     assert!(
-        status.contains("artifact: on 4 of 4 targets;") && status.contains("from caches") && status.contains("from peers"),
+        status.contains("artifact: on 4 of 4 targets;")
+            && status.contains("from caches")
+            && status.contains("from peers"),
         "{status}"
     );
-    assert_eq!((fleet.rollout(&rollout)["wave"].as_u64(), fleet.metric("swell_fetches_pending")), (Some(1), 0));
-    assert!(fleet.metric(SERVED) < SIZE * 11 / 10 && fleet.metric("swell_fetched_bytes_total{source=\"peers\"}") > 0);
-    let plan = crate::harness::text(&fleet.client().swell(&["plan", "shop", "--env=production"]).stdout);
+    assert_eq!(
+        (fleet.rollout(&rollout)["wave"].as_u64(), fleet.metric("swell_fetches_pending")),
+        (Some(1), 0)
+    );
+    assert!(
+        fleet.metric(SERVED) < SIZE * 11 / 10
+            && fleet.metric("swell_fetched_bytes_total{source=\"peers\"}") > 0
+    );
+    let plan =
+        crate::harness::text(&fleet.client().swell(&["plan", "shop", "--env=production"]).stdout);
     assert!(plan.contains("the artifact of 12MiB reaches all targets in about 1s"), "{plan}");
 
     let digest = fleet.client().get("/v1/releases/shop@1")["artifact"].as_str().unwrap().to_owned();
     // In so small a zone, all targets are neighbors.
-    let statuses = |asking: &str| ["cache", "web-1"].map(|asked| ask_for_piece(&fleet, asking, asked, &digest));
+    let statuses = |asking: &str| {
+        ["cache", "web-1"].map(|asked| ask_for_piece(&fleet, asking, asked, &digest))
+    };
     assert_eq!(statuses("web-2"), [200, 200]);
     assert_eq!((statuses("staging-1"), statuses("never-joined")), ([403, 403], [403, 403]));
     fleet.swell("token revoke web-2");
-    fleet.servers.wait_until("the revoked agent gets no piece", |_| statuses("web-2") == [403, 403]);
+    fleet
+        .servers
+        .wait_until("the revoked agent gets no piece", |_| statuses("web-2") == [403, 403]);
     assert_eq!(statuses("web-3"), [200, 200]);
 }
 
@@ -80,7 +107,12 @@ mod full {
 
     fn assert_undisturbed(users: Traffic) {
         let met = users.stop();
-        assert!(met.requests() > 0 && met.failures.is_empty(), "of {} requests these failed: {:?}", met.requests(), met.failures);
+        assert!(
+            met.requests() > 0 && met.failures.is_empty(),
+            "of {} requests these failed: {:?}",
+            met.requests(),
+            met.failures
+        );
     }
 
     #[test]
@@ -90,12 +122,15 @@ mod full {
         }
         let mut fleet = Fleet::start(one_server());
         let zones = [("eu", "a"), ("eu", "b"), ("us", "a"), ("us", "b")];
-        let members =
-            |(region, zone): (&'static str, &'static str)| (1..=5).map(move |number| format!("{region}-{zone}-{number}"));
-        ["eu", "us"].into_iter().for_each(|region| fleet.add(&format!("cache-{region}"), region, "a", "--cache=100MiB"));
-        zones
-            .into_iter()
-            .for_each(|place| members(place).for_each(|name| fleet.add(&name, place.0, place.1, "--label=role=web")));
+        let members = |(region, zone): (&'static str, &'static str)| {
+            (1..=5).map(move |number| format!("{region}-{zone}-{number}"))
+        };
+        ["eu", "us"].into_iter().for_each(|region| {
+            fleet.add(&format!("cache-{region}"), region, "a", "--cache=100MiB")
+        });
+        zones.into_iter().for_each(|place| {
+            members(place).for_each(|name| fleet.add(&name, place.0, place.1, "--label=role=web"))
+        });
         fleet.wait_for_agents();
         let users = fleet.serve();
         let before = fleet.metric(SERVED);
@@ -104,17 +139,29 @@ mod full {
         fleet.wait_for_complete(&rollout, 20);
         assert_eq!(fleet.rollout(&rollout)["wave"], 1);
         let (spread, served) = (fleet.spread(&rollout), fleet.metric(SERVED) - before);
-        let from_caches = zones.map(|place| members(place).map(|name| fleet.received(&name, "caches")).sum::<u64>());
+        let from_caches = zones
+            .map(|place| members(place).map(|name| fleet.received(&name, "caches")).sum::<u64>());
         let copies = |bytes: u64| bytes as f64 / SIZE as f64;
-        println!("copies from the origin: {:.2}; from the caches to each zone: {:.2?}", copies(served), from_caches.map(copies));
+        println!(
+            "copies from the origin: {:.2}; from the caches to each zone: {:.2?}",
+            copies(served),
+            from_caches.map(copies)
+        );
         // Each region needs one copy, so neither got more than 1.1.
-        assert!(copies(served) <= 2.1 && from_caches.iter().all(|bytes| copies(*bytes) <= 3.0), "{spread:#}");
+        assert!(
+            copies(served) <= 2.1 && from_caches.iter().all(|bytes| copies(*bytes) <= 3.0),
+            "{spread:#}"
+        );
 
         fleet.finish(&rollout);
         assert_eq!((fleet.spread(&rollout), fleet.metric(SERVED) - before), (spread, served));
-        let has_archives =
-            |name: &String| fs::read_dir(fleet.servers.data(name.as_str()).join("archives")).is_ok_and(|all| all.count() > 0);
-        fleet.servers.wait_until("the archives are gone", |_| !fleet.machines.keys().any(has_archives));
+        let has_archives = |name: &String| {
+            fs::read_dir(fleet.servers.data(name.as_str()).join("archives"))
+                .is_ok_and(|all| all.count() > 0)
+        };
+        fleet
+            .servers
+            .wait_until("the archives are gone", |_| !fleet.machines.keys().any(has_archives));
         assert_undisturbed(users);
     }
 
@@ -127,15 +174,27 @@ mod full {
         let (users, rollout) = (fleet.serve(), fleet.deploy("shop", SIZE, CANARY));
         fleet.wait_until_midway(&rollout);
         let canary = fleet.canary(&rollout);
-        let killed: Vec<&str> =
-            fleet.machines.keys().map(String::as_str).filter(|name| !["cache", &canary].contains(name)).take(4).collect();
+        let killed: Vec<&str> = fleet
+            .machines
+            .keys()
+            .map(String::as_str)
+            .filter(|name| !["cache", &canary].contains(name))
+            .take(4)
+            .collect();
         killed.iter().for_each(|name| fleet.servers.kill(*name));
         fleet.wait_for_complete(&rollout, 4);
         killed.iter().for_each(|name| fleet.servers.restart(*name));
         fleet.wait_for_complete(&rollout, 8);
-        let fetched_again: u64 =
-            killed.iter().flat_map(|name| ["servers", "caches", "peers"].map(|source| fleet.received(name, source))).sum();
-        assert!(fetched_again < 4 * SIZE - (1 << 20), "the restarted agents fetched {fetched_again} bytes");
+        let fetched_again: u64 = killed
+            .iter()
+            .flat_map(|name| {
+                ["servers", "caches", "peers"].map(|source| fleet.received(name, source))
+            })
+            .sum();
+        assert!(
+            fetched_again < 4 * SIZE - (1 << 20),
+            "the restarted agents fetched {fetched_again} bytes"
+        );
         fleet.finish(&rollout);
         assert_undisturbed(users);
     }
@@ -146,16 +205,23 @@ mod full {
             return;
         }
         let bucket = Bucket::start();
-        let fleet = Fleet::of_one_zone(Setup { server_config: bucket.server_config(), ..one_server() }, 8, SLOWLY);
+        let fleet = Fleet::of_one_zone(
+            Setup { server_config: bucket.server_config(), ..one_server() },
+            8,
+            SLOWLY,
+        );
         // Without a canary, all that the zone has comes from the cache.
         let (users, rollout) = (fleet.serve(), fleet.deploy("shop", SIZE, AT_ONCE));
-        fleet
-            .servers
-            .wait_until("the cache has sent some pieces", |_| fleet.spread(&rollout)["cache_bytes"].as_u64() > Some(SIZE / 6));
+        fleet.servers.wait_until("the cache has sent some pieces", |_| {
+            fleet.spread(&rollout)["cache_bytes"].as_u64() > Some(SIZE / 6)
+        });
         fleet.servers.kill("cache");
         fleet.finish(&rollout);
         let from_servers = fleet.spread(&rollout)["server_bytes"].as_u64().unwrap();
-        assert!((1..=3 * SIZE).contains(&from_servers), "eight targets took {from_servers} bytes from the servers");
+        assert!(
+            (1..=3 * SIZE).contains(&from_servers),
+            "eight targets took {from_servers} bytes from the servers"
+        );
         assert_undisturbed(users);
     }
 
@@ -183,12 +249,17 @@ mod full {
         let users = fleet.serve();
         // The liar takes the port and the key of the cache, whose agent stays in the cluster.
         fleet.servers.kill("cache");
-        let listener = fleet.machines["cache"].run(|| TcpListener::bind(("0.0.0.0", PEER_PORT)).unwrap());
+        let listener =
+            fleet.machines["cache"].run(|| TcpListener::bind(("0.0.0.0", PEER_PORT)).unwrap());
         let tls = Arc::new(PeerKey::open(&fleet.servers.data("cache")).unwrap().server_config());
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let mut stream = rustls::StreamOwned::new(rustls::ServerConnection::new(Arc::clone(&tls)).unwrap(), stream);
-                let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\nconnection: close\r\n\r\nwrong";
+                let mut stream = rustls::StreamOwned::new(
+                    rustls::ServerConnection::new(Arc::clone(&tls)).unwrap(),
+                    stream,
+                );
+                let answer =
+                    b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\nconnection: close\r\n\r\nwrong";
                 stream.read(&mut [0; 4096]).and_then(|_| stream.write_all(answer)).ok();
             }
         });
@@ -197,8 +268,11 @@ mod full {
 
         let rollout = fleet.deploy("shop", SIZE, AT_ONCE);
         fleet.finish(&rollout);
-        let is_named =
-            || fleet.swell(&format!("status {rollout}")).contains("dropped cache as a source, because it sent wrong bytes");
+        let is_named = || {
+            fleet
+                .swell(&format!("status {rollout}"))
+                .contains("dropped cache as a source, because it sent wrong bytes")
+        };
         fleet.servers.wait_until("the status names the cache", |_| is_named());
         assert_eq!(fleet.spread(&rollout)["cache_bytes"], 0);
         assert_undisturbed(users);
@@ -211,13 +285,21 @@ mod full {
         }
         let fleet = Fleet::of_one_zone(one_server(), 4, "50MiB");
         let (users, (keep_flooding, ended)) = (fleet.serve(), std::sync::mpsc::channel::<()>());
-        let ports: Vec<_> = fleet.machines.values().map(|machine| (machine.address, PEER_PORT).into()).collect();
+        let ports: Vec<_> =
+            fleet.machines.values().map(|machine| (machine.address, PEER_PORT).into()).collect();
         let flood = std::thread::spawn(move || {
             let (mut open, mut made) = (std::collections::VecDeque::new(), 0);
             while ended.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
-                for mut stream in ports.iter().flat_map(|port| TcpStream::connect_timeout(port, Duration::from_millis(20))) {
+                for mut stream in ports
+                    .iter()
+                    .flat_map(|port| TcpStream::connect_timeout(port, Duration::from_millis(20)))
+                {
                     // The connections are silent, malformed, or in the middle of a handshake.
-                    stream.write_all([&b""[..], &[0xff; 1000], &[0x16, 3, 1, 0x3f, 0xff, 1]][made % 3]).ok();
+                    stream
+                        .write_all(
+                            [&b""[..], &[0xff; 1000], &[0x16, 3, 1, 0x3f, 0xff, 1]][made % 3],
+                        )
+                        .ok();
                     open.push_front(stream);
                     open.truncate(800);
                     made += 1;
@@ -231,7 +313,11 @@ mod full {
         drop(keep_flooding);
         let made = flood.join().unwrap();
         assert!(made > 2000, "{made} connections are no flood");
-        assert!(fleet.spread(&rollout)["peer_bytes"].as_u64() > Some(0), "{}", fleet.spread(&rollout)["summary"]);
+        assert!(
+            fleet.spread(&rollout)["peer_bytes"].as_u64() > Some(0),
+            "{}",
+            fleet.spread(&rollout)["summary"]
+        );
         assert_undisturbed(users);
     }
 
@@ -248,8 +334,14 @@ mod full {
         let rollout = fleet.deploy("shop", SIZE, CANARY);
         fleet.wait_for_complete(&rollout, 5);
         fleet.finish(&rollout);
-        fleet.servers.wait_until("all ports count as blocked", |_| fleet.spread(&rollout)["ports"]["blocked"]["count"] == 6);
-        assert!(doctor().contains("warn  peer ports: other agents cannot reach the peer port of"), "{}", doctor());
+        fleet.servers.wait_until("all ports count as blocked", |_| {
+            fleet.spread(&rollout)["ports"]["blocked"]["count"] == 6
+        });
+        assert!(
+            doctor().contains("warn  peer ports: other agents cannot reach the peer port of"),
+            "{}",
+            doctor()
+        );
         fleet.finish(&fleet.deploy("shop", SIZE, AT_ONCE));
         assert_undisturbed(users);
     }
@@ -261,13 +353,21 @@ mod full {
         }
         let mut fleet = Fleet::start(one_server());
         fleet.disk = Some("100m");
-        (1..=4).for_each(|number| fleet.add(&format!("web-{number}"), "eu", "a", "--label=role=web"));
+        (1..=4)
+            .for_each(|number| fleet.add(&format!("web-{number}"), "eu", "a", "--label=role=web"));
         fleet.wait_for_agents();
         let (users, early) = (fleet.serve(), fleet.deploy("other", SIZE, CANARY));
         fleet.wait_for_complete(&early, 4);
-        // A release takes twice its size while it is unpacked, which fits only without the archive that was fetched early.
-        let disk = fleet.servers.data(fleet.machines.keys().find(|name| **name != fleet.canary(&early)).unwrap().as_str());
-        fs::write(disk.join("filler"), vec![1; (disk_space::of(&disk).unwrap().available - SIZE * 3 / 2) as usize]).unwrap();
+        // A release takes twice its size while it is unpacked, which fits only without the archive
+        // that was fetched early.
+        let disk = fleet.servers.data(
+            fleet.machines.keys().find(|name| **name != fleet.canary(&early)).unwrap().as_str(),
+        );
+        fs::write(
+            disk.join("filler"),
+            vec![1; (disk_space::of(&disk).unwrap().available - SIZE * 3 / 2) as usize],
+        )
+        .unwrap();
         fleet.finish(&fleet.deploy("shop", SIZE, AT_ONCE));
 
         fs::remove_file(disk.join("filler")).unwrap();

@@ -1,5 +1,5 @@
-//! The network of builds, tried from inside one. The cluster has a network namespace of the test's own, whose only link leads to
-//! `egress/outside.py`, which writes down whatever arrives.
+//! The network of builds, tried from inside one. The cluster has a network namespace of the test's
+//! own, whose only link leads to `egress/outside.py`, which writes down whatever arrives.
 
 use std::{collections::BTreeSet, fs, process::Command};
 
@@ -39,7 +39,10 @@ fn build_reaches_what_it_lists_and_every_other_way_out_ends_nowhere() {
         let arrived = "ready,tcp 192.0.2.2:22,tcp 192.0.2.2:80,tcp 192.0.2.2:443,tcp 192.0.2.2:3128,tcp 10.9.0.1:80,tls index.test,\
                        get index.test/,get index.test/large,get 192.0.2.2/,get nexus.site.test/,get far.example/,\
                        connect far.example:80 ada:p@ss,connect denied.example:80 ada:p@ss";
-        assert_eq!(servers.log("outside").lines().collect::<BTreeSet<_>>(), arrived.split(',').collect::<BTreeSet<_>>());
+        assert_eq!(
+            servers.log("outside").lines().collect::<BTreeSet<_>>(),
+            arrived.split(',').collect::<BTreeSet<_>>()
+        );
     });
     alone.join().unwrap();
 }
@@ -51,7 +54,9 @@ fn start_outside_and_runner(servers: &Servers) {
         let output = Command::new("sh").args(["-ec", script]).current_dir(folder).output().unwrap();
         assert!(output.status.success(), "{script}: {}", text(&output.stderr));
     };
-    for (file, content) in [("hosts", HOSTS), ("resolv.conf", "nameserver 192.0.2.2\n"), ("runner.toml", SETTINGS)] {
+    for (file, content) in
+        [("hosts", HOSTS), ("resolv.conf", "nameserver 192.0.2.2\n"), ("runner.toml", SETTINGS)]
+    {
         fs::write(folder.join(file), content).unwrap();
     }
     run("mount --bind hosts /etc/hosts; mount --bind resolv.conf /etc/resolv.conf");
@@ -59,19 +64,32 @@ fn start_outside_and_runner(servers: &Servers) {
         "openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -out ca.pem -subj /CN=site -addext subjectAltName=DNS:index.test",
     );
     let mut outside = Command::new("unshare");
-    outside.args(["--net", "/usr/bin/python3", "-c", include_str!("egress/outside.py"), &nix::unistd::gettid().to_string()]);
+    outside.args([
+        "--net",
+        "/usr/bin/python3",
+        "-c",
+        include_str!("egress/outside.py"),
+        &nix::unistd::gettid().to_string(),
+    ]);
     outside.current_dir(folder);
     servers.spawn("outside", outside);
     servers.wait_until("the outside listens", |servers| servers.log("outside").contains("ready\n"));
-    run("ip address add 192.0.2.1/24 dev here; ip link set here up; ip route add default via 192.0.2.2");
-    let mut runner =
-        servers.command("runner-1", &["runner", "--config=runner.toml", "--join", &servers.join_token(&["--role", "runner"])]);
+    run(
+        "ip address add 192.0.2.1/24 dev here; ip link set here up; ip route add default via 192.0.2.2",
+    );
+    let mut runner = servers.command(
+        "runner-1",
+        &["runner", "--config=runner.toml", "--join", &servers.join_token(&["--role", "runner"])],
+    );
     runner.arg(format!("--server={},192.0.2.3:7400", client.api));
     servers.spawn("runner-1", runner);
 }
 
 fn relays(client: &Client) -> Vec<i32> {
-    let is_relay = |pid: &i32| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "swell-relay");
+    let is_relay = |pid: &i32| {
+        fs::read_to_string(format!("/proc/{pid}/comm"))
+            .is_ok_and(|name| name.trim() == "swell-relay")
+    };
     client.processes(&[&client.data().to_string_lossy()]).into_iter().filter(is_relay).collect()
 }
 
@@ -80,7 +98,10 @@ fn try_every_way_while_the_runner_is_dead(servers: &Servers) {
     let (api, peer) = (client.api.port(), servers.peer(1).port());
     let cluster = format!("loopback.test:{api} loopback.test:{peer}");
     let outcomes = [
-        ("reached", "192.0.2.2:80 far.example:80 index.test:22 index.test:80 index.test:443 nexus.site.test:80"),
+        (
+            "reached",
+            "192.0.2.2:80 far.example:80 index.test:22 index.test:80 index.test:443 nexus.site.test:80",
+        ),
         ("other-host", "index.test:80 index.test:443"),
         ("private-address", "private.test:80"),
         ("protected-address", "169.254.169.254:80 metadata.test:80 runner.test:80 server.test:80"),
@@ -88,12 +109,21 @@ fn try_every_way_while_the_runner_is_dead(servers: &Servers) {
         ("proxy-failed", "denied.example:80"),
     ];
     let listed: Vec<_> = outcomes.iter().flat_map(|(_, hosts)| hosts.split(' ')).collect();
-    let (tricks, download) = (include_str!("egress/inside.py"), "curl -fsS -o /dev/null https://index.test/large");
-    let script = format!("{download}\n{} || python3 - {api} {peer} <<'END'\n{tricks}END\n", gate(&client));
-    let id = push_build(&client, "tricks", &format!("network = {listed:?}\nrun = '''{script}'''\n[test]\nrun = '{download}'"));
+    let (tricks, download) =
+        (include_str!("egress/inside.py"), "curl -fsS -o /dev/null https://index.test/large");
+    let script =
+        format!("{download}\n{} || python3 - {api} {peer} <<'END'\n{tricks}END\n", gate(&client));
+    let id = push_build(
+        &client,
+        "tricks",
+        &format!("network = {listed:?}\nrun = '''{script}'''\n[test]\nrun = '{download}'"),
+    );
     let waiting = wait_for_gate(&client);
     let status = fs::read_to_string(format!("/proc/{}/status", relays(&client)[0])).unwrap();
-    assert!(status.contains("CapPrm:\t0000000000000000") && !status.contains("Uid:\t0"), "{status}");
+    assert!(
+        status.contains("CapPrm:\t0000000000000000") && !status.contains("Uid:\t0"),
+        "{status}"
+    );
     servers.kill("runner-1");
     Dev::kill(waiting);
     client.wait_until("the relay has ended with its phase", |client| relays(client).is_empty());
@@ -102,17 +132,37 @@ fn try_every_way_while_the_runner_is_dead(servers: &Servers) {
     let build = assert_built_once(&client, &id);
     let shown = client.ok(&["build", "show", &id]);
     for (outcome, hosts) in outcomes.iter().copied().chain([("not-listed", "leak.index.test")]) {
-        hosts.split(' ').for_each(|host| assert!(shown.contains(&format!(" {host} {outcome} ")), "{host} {outcome}: {shown}"));
+        hosts.split(' ').for_each(|host| {
+            assert!(shown.contains(&format!(" {host} {outcome} ")), "{host} {outcome}: {shown}")
+        });
     }
     let ledger = &build["attempts"][0]["egress"];
-    let reached: Vec<&Value> =
-        ledger["entries"].as_array().unwrap().iter().filter(|entry| entry["outcome"] == "reached").collect();
-    assert!(reached.len() == 6 && ledger["omitted"].as_u64() > Some(40) && ledger["incomplete"] == false, "{ledger:#}");
-    let bytes = |port: u16, way: &str| reached.iter().find(|entry| entry["port"] == port).unwrap()[way].as_u64().unwrap();
+    let reached: Vec<&Value> = ledger["entries"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|entry| entry["outcome"] == "reached")
+        .collect();
+    assert!(
+        reached.len() == 6
+            && ledger["omitted"].as_u64() > Some(40)
+            && ledger["incomplete"] == false,
+        "{ledger:#}"
+    );
+    let bytes = |port: u16, way: &str| {
+        reached.iter().find(|entry| entry["port"] == port).unwrap()[way].as_u64().unwrap()
+    };
     assert_eq!((bytes(22, "sent_bytes"), bytes(22, "received_bytes")), (0, 17));
-    assert!((6_000_000..6_100_000).contains(&bytes(443, "received_bytes")), "each phase counts once: {ledger:#}");
+    assert!(
+        (6_000_000..6_100_000).contains(&bytes(443, "received_bytes")),
+        "each phase counts once: {ledger:#}"
+    );
     let signed = signed_ledger(&client, "tricks@1");
-    assert_eq!(signed["entries"].as_array().unwrap().len(), ledger["entries"].as_array().unwrap().len(), "{signed:#}");
+    assert_eq!(
+        signed["entries"].as_array().unwrap().len(),
+        ledger["entries"].as_array().unwrap().len(),
+        "{signed:#}"
+    );
     assert!(signed.to_string().contains(&bytes(443, "received_bytes").to_string()), "{signed:#}");
 }
 
@@ -121,13 +171,20 @@ fn signed_ledger(client: &Client, release: &str) -> Value {
     let path = client.folder.path().join("pulled");
     client.ok(&["artifact", "pull", release, path.to_str().unwrap()]);
     let decode = "import base64, json, sys; print(base64.b64decode(json.load(open(sys.argv[1]))['payload']).decode())";
-    let decoded = Command::new("python3").args(["-c", decode]).arg(path.with_extension("intoto.jsonl")).output().unwrap();
+    let decoded = Command::new("python3")
+        .args(["-c", decode])
+        .arg(path.with_extension("intoto.jsonl"))
+        .output()
+        .unwrap();
     let statement: Value = serde_json::from_slice(&decoded.stdout).unwrap();
     statement["predicate"]["buildDefinition"]["internalParameters"]["findings"]["egress"].clone()
 }
 
 fn fail_closed(client: &Client) {
-    let script = format!("curl -fsS http://192.0.2.2; {} || ! curl http://192.0.2.2/without-relay", gate(client));
+    let script = format!(
+        "curl -fsS http://192.0.2.2; {} || ! curl http://192.0.2.2/without-relay",
+        gate(client)
+    );
     let id = push_build(client, "orphan", &format!("network = ['192.0.2.2:80']\nrun = '{script}'"));
     let waiting = wait_for_gate(client);
     Dev::kill(relays(client)[0]);
@@ -140,9 +197,16 @@ fn fail_closed(client: &Client) {
         ("forgetful", "['192.0.2.2:80']", "index.test is not in [build].network"),
         ("offline", "'none'", "Could not resolve host"),
     ] {
-        let build =
-            client.ended_build(&push_build(client, name, &format!("network = {network}\nrun = 'curl http://index.test/{name}'")));
-        assert!(build["state"] == "build-failed" && build["attempts"][0]["failure"].to_string().contains(expected), "{build:#}");
+        let build = client.ended_build(&push_build(
+            client,
+            name,
+            &format!("network = {network}\nrun = 'curl http://index.test/{name}'"),
+        ));
+        assert!(
+            build["state"] == "build-failed"
+                && build["attempts"][0]["failure"].to_string().contains(expected),
+            "{build:#}"
+        );
     }
     assert_eq!(relays(client), [0; 0]);
 }

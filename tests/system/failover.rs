@@ -1,4 +1,5 @@
-//! Work goes on when a server dies or is cut off, at whichever servers its runner, agents, gateway and readers are.
+//! Work goes on when a server dies or is cut off, at whichever servers its runner, agents, gateway
+//! and readers are.
 
 use std::{
     fs,
@@ -27,7 +28,10 @@ fn deploy(servers: &Servers, runner: u64, gateway: u64, agents: [u64; 3]) -> Pus
     let mut pusher = Pusher::new(&client, "shop");
     pusher.push(&client, 1, Version::Good);
     pusher.assert_right_ending(&client, &[client.gateway]);
-    assert!(servers.log(runner).contains("runner connected") && servers.log(gateway).contains("gateway connected"));
+    assert!(
+        servers.log(runner).contains("runner connected")
+            && servers.log(gateway).contains("gateway connected")
+    );
     pusher
 }
 
@@ -54,16 +58,21 @@ fn follow_events(client: &Client, token: &str) -> (u16, BufReader<TcpStream>) {
 #[track_caller]
 fn assert_ends(client: &Client, (status, mut stream): (u16, BufReader<TcpStream>)) {
     assert_eq!(status, 200);
-    client.wait_until("the stream of events has ended", |_| !matches!(stream.read(&mut [0; 65536]), Ok(1..)));
+    client.wait_until("the stream of events has ended", |_| {
+        !matches!(stream.read(&mut [0; 65536]), Ok(1..))
+    });
 }
 
-/// Starts a second machine with the identity of `name` at `server`, and waits until it is refused there.
+/// Starts a second machine with the identity of `name` at `server`, and waits until it is refused
+/// there.
 fn assert_copy_is_refused(servers: &Servers, name: &str, arguments: &[&str], server: u64) {
     let second = format!("copy-of-{name}");
     let second = second.as_str();
     copy(&servers.data(name).join("identity"), &servers.data(second).join("identity"));
     let mut command = servers.command(second, arguments);
-    command.args(["--config", "/dev/null", "--server", &servers.at(server).api.to_string()]).env("SWELL_NAME", name);
+    command
+        .args(["--config", "/dev/null", "--server", &servers.at(server).api.to_string()])
+        .env("SWELL_NAME", name);
     servers.spawn(second, command);
     servers.wait_until("the copy is refused", |_| {
         assert_eq!(servers.exit(second), None, "{}", servers.log(second));
@@ -81,16 +90,29 @@ fn assert_nobody_was_given_up(client: &Client, targets_before: &[u64]) {
 }
 
 fn target_revisions(client: &Client) -> Vec<u64> {
-    (1..=3).map(|number| client.get(&format!("/v1/targets/web-{number}"))["revision"].as_u64().unwrap()).collect()
+    (1..=3)
+        .map(|number| {
+            client.get(&format!("/v1/targets/web-{number}"))["revision"].as_u64().unwrap()
+        })
+        .collect()
 }
 
 /// The number of TCP ports on which `server` listens.
 fn listening_ports(servers: &Servers, server: u64) -> usize {
-    let pid = servers.at(server).processes(&[&format!("--peer-listen={}", servers.peer(server))])[0];
-    let files: Vec<_> =
-        fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten().flat_map(|file| fs::read_link(file.path())).collect();
-    let tables = ["tcp", "tcp6"].map(|table| fs::read_to_string(format!("/proc/net/{table}")).unwrap_or_default()).concat();
-    let listening = tables.lines().map(|line| line.split_whitespace().collect::<Vec<_>>()).filter(|fields| fields[3] == "0A");
+    let pid =
+        servers.at(server).processes(&[&format!("--peer-listen={}", servers.peer(server))])[0];
+    let files: Vec<_> = fs::read_dir(format!("/proc/{pid}/fd"))
+        .unwrap()
+        .flatten()
+        .flat_map(|file| fs::read_link(file.path()))
+        .collect();
+    let tables = ["tcp", "tcp6"]
+        .map(|table| fs::read_to_string(format!("/proc/net/{table}")).unwrap_or_default())
+        .concat();
+    let listening = tables
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>())
+        .filter(|fields| fields[3] == "0A");
     listening.filter(|fields| files.contains(&format!("socket:[{}]", fields[9]).into())).count()
 }
 
@@ -114,39 +136,65 @@ fn build_and_rollout_end_once_and_users_notice_nothing_though_the_leader_is_kill
     let [first, second] = servers.others(leader)[..] else { panic!("not three servers") };
     let mut pusher = deploy(&servers, first, first, [second; 3]);
     let client = servers.at(second);
-    let (users, targets) = (Traffic::start(client.gateway, &pusher.host, 2), target_revisions(&client));
-    assert_eq!(started_and_stopped(&servers.at(first)), (3, 0), "services' output is read through the agents' server");
+    let (users, targets) =
+        (Traffic::start(client.gateway, &pusher.host, 2), target_revisions(&client));
+    assert_eq!(
+        started_and_stopped(&servers.at(first)),
+        (3, 0),
+        "services' output is read through the agents' server"
+    );
 
-    client.wait_until("the mesh has no port beside those of API and peers", |_| listening_ports(&servers, first) == 2);
+    client.wait_until("the mesh has no port beside those of API and peers", |_| {
+        listening_ports(&servers, first) == 2
+    });
     assert_copy_is_refused(&servers, "runner-1", &["runner"], second);
     let ports = format!("--ports={}-{}", client.first_port + 900, client.first_port + 999);
-    let [service_data, ids] = ["service-data", "id-claims"].map(|flag| format!("--{flag}={}/{flag}", client.data().display()));
+    let [service_data, ids] = ["service-data", "id-claims"]
+        .map(|flag| format!("--{flag}={}/{flag}", client.data().display()));
     assert_copy_is_refused(&servers, "web-1", &["agent", &ports, &service_data, &ids], first);
     let events = follow_events(&client, &client.create_token(&["eve", "--role", "viewer"]));
     servers.at(leader).ok(&["token", "revoke", "eve"]);
     assert_ends(&client, events);
 
-    let id = push_build(&client, "long", &format!("run = \"seq 40000; {} || seq 40001 40002\"", gate(&client)));
+    let id = push_build(
+        &client,
+        "long",
+        &format!("run = \"seq 40000; {} || seq 40001 40002\"", gate(&client)),
+    );
     let waiting = wait_for_gate(&client);
-    let mut reader = LogReader(client.command().args(["logs", &id, "--follow"]).stdout(Stdio::piped()).spawn().unwrap());
-    let mut numbers =
-        BufReader::new(reader.0.stdout.take().unwrap()).lines().filter_map(|line| line.unwrap().parse::<u32>().ok());
-    assert!(numbers.by_ref().take(40_000).eq(1..=40_000), "the live log comes through the runner's server");
+    let mut reader = LogReader(
+        client.command().args(["logs", &id, "--follow"]).stdout(Stdio::piped()).spawn().unwrap(),
+    );
+    let mut numbers = BufReader::new(reader.0.stdout.take().unwrap())
+        .lines()
+        .filter_map(|line| line.unwrap().parse::<u32>().ok());
+    assert!(
+        numbers.by_ref().take(40_000).eq(1..=40_000),
+        "the live log comes through the runner's server"
+    );
     servers.kill(leader);
     servers.leader();
     Dev::kill(waiting);
     assert_eq!(numbers.collect::<Vec<_>>(), [40_001, 40_002]);
     assert_built_once(&client, &id);
-    assert_eq!(servers.log(second).matches("agent connected").count(), 3, "an election ends no session");
+    assert_eq!(
+        servers.log(second).matches("agent connected").count(),
+        3,
+        "an election ends no session"
+    );
     servers.restart(leader);
     servers.wait_ready(leader);
 
     pusher.push(&client, 2, Version::Good);
-    client.wait_until("users see the canary", |_| users.so_far().pages.keys().any(|page| page.starts_with("hello 2 ")));
+    client.wait_until("users see the canary", |_| {
+        users.so_far().pages.keys().any(|page| page.starts_with("hello 2 "))
+    });
     servers.kill(servers.leader());
     let client = servers.at(servers.leader());
     pusher.assert_right_ending(&client, &[client.gateway]);
-    client.wait_until("the old instances have drained", |client| started_and_stopped(client) == (6, 3));
+    client.wait_until("the old instances have drained", |client| {
+        started_and_stopped(client) == (6, 3)
+    });
     assert_eq!(users.stop().failures, Vec::<String>::new());
     assert_nobody_was_given_up(&client, &targets);
 }
@@ -178,12 +226,19 @@ fn server_that_is_cut_off_sends_everybody_away_and_instances_wait_for_its_gatewa
     servers.resume("web-3");
     client.wait_for_agents(3);
     client.wait_until("the new instance runs", |client| started_and_stopped(client).0 == 4);
-    assert_eq!(started_and_stopped(&client), (4, 0), "the gateway still routes to the old instance");
+    assert_eq!(
+        started_and_stopped(&client),
+        (4, 0),
+        "the gateway still routes to the old instance"
+    );
     servers.resume("gateway");
-    client.wait_until("the old instance has drained", |client| started_and_stopped(client) == (4, 1));
+    client
+        .wait_until("the old instance has drained", |client| started_and_stopped(client) == (4, 1));
 
     servers.links().heal();
-    minority.wait_until("the server serves streams again", |minority| follow_events(minority, &token).0 == 200);
+    minority.wait_until("the server serves streams again", |minority| {
+        follow_events(minority, &token).0 == 200
+    });
     minority.wait_until("it finds all agents", |minority| started_and_stopped(minority) == (4, 1));
     assert_nobody_was_given_up(&client, &targets);
 }

@@ -1,5 +1,6 @@
-//! One fault of three servers in each test, in the middle of a rollout and a build, with all that `Workload` checks. docs/internals/testing.md has the
-//! table. An absence lasts until the others have finished the work, and at least `AWAY_S` seconds.
+//! One fault of three servers in each test, in the middle of a rollout and a build, with all that
+//! `Workload` checks. docs/internals/testing.md has the table. An absence lasts until the others
+//! have finished the work, and at least `AWAY_S` seconds.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,8 @@ fn row(setup: Setup, disturb: impl FnOnce(&Workload, &Servers)) {
     }
 }
 
-/// Returns the leader once a target switches to a new version of one pipeline, and the leader has just acknowledged a push to the other.
+/// Returns the leader once a target switches to a new version of one pipeline, and the leader has
+/// just acknowledged a push to the other.
 fn begin_work(work: &Workload) -> u64 {
     let client = work.servers.at(1);
     let before = instances_below(&client, &client.data());
@@ -36,7 +38,9 @@ fn begin_work(work: &Workload) -> u64 {
 fn stay_away(meanwhile: impl FnOnce()) {
     let began = Instant::now();
     meanwhile();
-    std::thread::sleep(Duration::from_secs(number_from("AWAY_S", 5)).saturating_sub(began.elapsed()));
+    std::thread::sleep(
+        Duration::from_secs(number_from("AWAY_S", 5)).saturating_sub(began.elapsed()),
+    );
 }
 
 #[test]
@@ -56,7 +60,9 @@ fn work_goes_on_when_the_leader_is_paused_and_its_late_commands_change_nothing()
         let leader = begin_work(work);
         servers.pause(leader);
         stay_away(|| work.assert_right_endings(servers.leader()));
-        let records = |server| ["/v1/builds", "/v1/releases"].map(|path| servers.at(server).get(path)["items"].take());
+        let records = |server| {
+            ["/v1/builds", "/v1/releases"].map(|path| servers.at(server).get(path)["items"].take())
+        };
         let before = records(servers.leader());
         servers.resume(leader);
         work.register.write_until_acknowledged(&servers.at(leader));
@@ -74,11 +80,15 @@ fn isolated_leader_acknowledges_nothing_and_returns_without_an_election() {
             let (minority, majority) = (servers.at(leader), servers.others(leader));
             servers.links().isolate(leader);
             assert!(!work.register.write(&minority, None), "a minority acknowledged a write");
-            assert!(work.register.read(&minority).is_none(), "a minority answered a linearizable read");
+            assert!(
+                work.register.read(&minority).is_none(),
+                "a minority answered a linearizable read"
+            );
             if round == 0 {
                 stay_away(|| work.assert_right_endings(majority[0]));
             }
-            let term = servers.at(servers.leader_among(&majority)).get("/v1/cluster")["term"].take();
+            let term =
+                servers.at(servers.leader_among(&majority)).get("/v1/cluster")["term"].take();
             servers.links().heal();
             work.register.write_until_acknowledged(&minority);
             minority.get("/v1/cluster")["term"] == term
@@ -116,8 +126,16 @@ fn build_is_adopted_by_its_killed_runner_and_finished_elsewhere_when_the_machine
         Dev::kill(wait_for_gate(&client));
         servers.restart("runner-1");
         let build = client.ended_build(&id);
-        let runners: Vec<_> = build["attempts"].as_array().unwrap().iter().map(|attempt| attempt["runner"].clone()).collect();
-        assert!(build["state"] == "ready-to-deploy" && runners == ["runner-1", "runner-2"], "{build:#}");
+        let runners: Vec<_> = build["attempts"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|attempt| attempt["runner"].clone())
+            .collect();
+        assert!(
+            build["state"] == "ready-to-deploy" && runners == ["runner-1", "runner-2"],
+            "{build:#}"
+        );
         assert_eq!(client.get("/v1/releases?pipeline=slow")["items"].as_array().unwrap().len(), 1);
     });
 }
@@ -139,7 +157,10 @@ fn leader_with_a_full_disk_steps_aside_and_returns_with_space() {
 fn verdicts(client: &Client) -> Vec<Value> {
     let rollouts = client.get("/v1/rollouts?pipeline=shop");
     let [newest, _] = &rollouts["items"].as_array().unwrap()[..] else { return Vec::new() };
-    client.get(&format!("/v1/rollouts/{}", newest["id"].as_str().unwrap()))["verdicts"].as_array().unwrap().clone()
+    client.get(&format!("/v1/rollouts/{}", newest["id"].as_str().unwrap()))["verdicts"]
+        .as_array()
+        .unwrap()
+        .clone()
 }
 
 #[test]
@@ -148,8 +169,17 @@ fn jumps_of_the_leaders_clock_shorten_no_bake_revive_no_token_and_delete_nothing
         let leader = servers.leader();
         let (jumping, steady) = (servers.at(leader), servers.at(servers.others(leader)[0]));
         let secret = jumping.create_token(&["brief", "--role", "viewer", "--lifetime", "1s"]);
-        let bearer = || [(reqwest::header::AUTHORIZATION, format!("Bearer {secret}").parse().unwrap())].into_iter().collect();
-        let status = || jumping.request(Method::GET, "/v1/whoami", |request| request.headers(bearer())).unwrap().0;
+        let bearer = || {
+            [(reqwest::header::AUTHORIZATION, format!("Bearer {secret}").parse().unwrap())]
+                .into_iter()
+                .collect()
+        };
+        let status = || {
+            jumping
+                .request(Method::GET, "/v1/whoami", |request| request.headers(bearer()))
+                .unwrap()
+                .0
+        };
         steady.ok(&["env", "edit", "production", "--min-bake", "6s"]);
         let mut before_bake = Instant::now();
         work.push(0, leader, Version::Good);
@@ -168,13 +198,21 @@ fn jumps_of_the_leaders_clock_shorten_no_bake_revive_no_token_and_delete_nothing
             assert_eq!(status(), 401, "an expired token, with a clock that is {jump} ms ahead");
         }
         servers.wait_until("the bake is judged", |_| verdicts(&steady).len() > 1);
-        assert!(before_bake.elapsed() >= Duration::from_secs(6), "baked for {:?} at most", before_bake.elapsed());
-        let ahead = verdicts(&steady)[1]["at"].as_u64().unwrap().saturating_sub(swell_system::clock::unix_ms());
+        assert!(
+            before_bake.elapsed() >= Duration::from_secs(6),
+            "baked for {:?} at most",
+            before_bake.elapsed()
+        );
+        let ahead = verdicts(&steady)[1]["at"]
+            .as_u64()
+            .unwrap()
+            .saturating_sub(swell_system::clock::unix_ms());
         assert!(ahead < 3_600_000, "one clock moved the cluster's time by {ahead} ms");
         servers.set_clock(leader, 0);
         work.assert_right_ending(0, leader);
         for release in steady.get("/v1/releases")["items"].as_array().unwrap() {
-            steady.get(&format!("/v1/artifacts/{}/manifest", release["artifact"].as_str().unwrap()));
+            steady
+                .get(&format!("/v1/artifacts/{}/manifest", release["artifact"].as_str().unwrap()));
         }
     });
 }

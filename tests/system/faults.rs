@@ -1,4 +1,5 @@
-//! Faults drawn from a seed, and the ledger of those that were injected, with what users noticed. Must not know what is deployed.
+//! Faults drawn from a seed, and the ledger of those that were injected, with what users noticed.
+//! Must not know what is deployed.
 
 use std::{collections::BTreeMap, io::Write as _, path::Path};
 
@@ -10,7 +11,8 @@ use crate::{
     traffic::Met,
 };
 
-/// A small generator (xorshift64*, Vigna 2016): a seed must lead to the same choices on every machine.
+/// A small generator (xorshift64*, Vigna 2016): a seed must lead to the same choices on every
+/// machine.
 pub struct Dice(u64);
 
 impl Dice {
@@ -32,10 +34,13 @@ impl Dice {
 
 /// A number that `cargo xtask chaos` or whoever repeats a failure passes in.
 pub fn number_from(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
+    std::env::var(name).map_or(otherwise, |text| {
+        text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number"))
+    })
 }
 
-/// What is killed while users ask. The gateway is one that they do not use: nobody can answer the requests that a killed one had.
+/// What is killed while users ask. The gateway is one that they do not use: nobody can answer the
+/// requests that a killed one had.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Victim {
     Server,
@@ -47,7 +52,8 @@ pub enum Victim {
 }
 
 impl Victim {
-    pub const ALL: [Self; 6] = [Self::Server, Self::Runner, Self::Gateway, Self::Agent, Self::Shim, Self::Instance];
+    pub const ALL: [Self; 6] =
+        [Self::Server, Self::Runner, Self::Gateway, Self::Agent, Self::Shim, Self::Instance];
 
     pub const fn name(self) -> &'static str {
         match self {
@@ -60,7 +66,8 @@ impl Victim {
         }
     }
 
-    /// Kills one of its kind, if there is any now. Instances and their shims die on `target` alone, so that others answer.
+    /// Kills one of its kind, if there is any now. Instances and their shims die on `target` alone,
+    /// so that others answer.
     pub fn kill(self, dev: &Dev, spare: &mut SpareGateway, target: &str, dice: &mut Dice) -> bool {
         let folder = dev.data().join("agents").join(target);
         let pid = match self {
@@ -72,7 +79,8 @@ impl Victim {
             }
             Self::Agent => dev.role("agent", &format!("web-{}", 1 + dice.below(3))),
             Self::Shim => {
-                let shims_below = |folder: &Path| dev.processes(&["swell shim", &folder.to_string_lossy()]);
+                let shims_below =
+                    |folder: &Path| dev.processes(&["swell shim", &folder.to_string_lossy()]);
                 let of_builds = shims_below(&dev.data().join("server"));
                 // There are fewer of them, for a shorter time.
                 dice.pick(&if of_builds.is_empty() { shims_below(&folder) } else { of_builds })
@@ -85,12 +93,14 @@ impl Victim {
 
 /// The processes of `hello`'s instances whose releases are below `folder`.
 pub fn instances_below(dev: &Client, folder: &Path) -> Vec<i32> {
-    let is_there = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(folder));
+    let is_there = |pid: &i32| {
+        std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(folder))
+    };
     dev.processes(&["bin/hello"]).into_iter().filter(is_there).collect()
 }
 
-/// What was injected, how often, and what came of it. Also of a test that fails, a line of JSON is appended to the file that
-/// `FAULTS_LEDGER` names, for `cargo xtask chaos`.
+/// What was injected, how often, and what came of it. Also of a test that fails, a line of JSON is
+/// appended to the file that `FAULTS_LEDGER` names, for `cargo xtask chaos`.
 #[derive(Debug, Default)]
 pub struct Ledger {
     injected: BTreeMap<&'static str, u64>,
@@ -125,7 +135,8 @@ impl Ledger {
 
     #[track_caller]
     pub fn assert_complete(&self) {
-        let missing: Vec<_> = self.injected.iter().filter(|(_, times)| **times == 0).map(|(kind, _)| *kind).collect();
+        let missing: Vec<_> =
+            self.injected.iter().filter(|(_, times)| **times == 0).map(|(kind, _)| *kind).collect();
         assert!(missing.is_empty(), "never injected: {missing:?}");
         assert!(self.requests > 0 && self.failed == 0, "{self:?}");
     }

@@ -1,4 +1,5 @@
-//! Clients that flood a server: its file limits them, the command line waits for its turn, and the log stays quiet.
+//! Clients that flood a server: its file limits them, the command line waits for its turn, and the
+//! log stays quiet.
 
 use std::{
     io::{Read as _, Write as _},
@@ -24,13 +25,19 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 #[test]
 fn floods_are_limited_and_neither_they_nor_a_stop_alarm_the_log() {
     let mut server = LoneServer::start("token_rate = 1");
-    let request = format!("GET /v1/pipelines HTTP/1.0\r\nauthorization: Bearer {}\r\n\r\n", server.token());
-    let is_refused = || std::io::read_to_string(send(&server, request.as_bytes())).unwrap().starts_with("HTTP/1.0 429");
+    let request =
+        format!("GET /v1/pipelines HTTP/1.0\r\nauthorization: Bearer {}\r\n\r\n", server.token());
+    let is_refused = || {
+        std::io::read_to_string(send(&server, request.as_bytes()))
+            .unwrap()
+            .starts_with("HTTP/1.0 429")
+    };
     assert!((0..500).any(|_| is_refused()));
     server.ok(&["repo", "create", "shop"]);
 
     let (headers, reset, settings, ping) = (1, 3, 4, 6);
-    let mut bytes = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
+    let mut bytes =
+        [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
     for stream in (1..200).step_by(2) {
         // The answer to a ping that was never sent, and `GET /`, which is canceled at once.
         bytes.extend(frame(ping, 1, 0, &[7; 8]));

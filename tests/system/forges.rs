@@ -1,4 +1,5 @@
-//! Seven forges on one loopback port, each below the name of its provider: git's own HTTP back end, an API that records, and deliveries.
+//! Seven forges on one loopback port, each below the name of its provider: git's own HTTP back end,
+//! an API that records, and deliveries.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,8 @@ use swell_security::hook_signatures::hmac_sha256;
 
 use crate::harness::{Client, git, text};
 
-pub const PROVIDERS: [&str; 7] = ["github", "gitlab", "gitea", "forgejo", "gogs", "bitbucket-cloud", "bitbucket-dc"];
+pub const PROVIDERS: [&str; 7] =
+    ["github", "gitlab", "gitea", "forgejo", "gogs", "bitbucket-cloud", "bitbucket-dc"];
 pub const HOOK_SECRET: &str = "signs-the-deliveries";
 pub const TOKEN: &str = "writes-the-statuses";
 
@@ -35,16 +37,25 @@ pub struct Forges {
 impl Forges {
     pub fn start() -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (url, folder) = (format!("http://{}", listener.local_addr().unwrap()), tempfile::tempdir().unwrap());
-        let forges = Arc::new(Self { url, is_down: false.into(), folder, statuses: Mutex::default() });
+        let (url, folder) =
+            (format!("http://{}", listener.local_addr().unwrap()), tempfile::tempdir().unwrap());
+        let forges =
+            Arc::new(Self { url, is_down: false.into(), folder, statuses: Mutex::default() });
         for provider in PROVIDERS {
             assert!(
-                git(forges.folder.path(), &["init", "--bare", "--initial-branch=trunk", &path_of(provider)]).status.success()
+                git(
+                    forges.folder.path(),
+                    &["init", "--bare", "--initial-branch=trunk", &path_of(provider)]
+                )
+                .status
+                .success()
             );
         }
         let served = Arc::downgrade(&forges);
         std::thread::spawn(move || {
-            for (stream, forges) in listener.incoming().flatten().map_while(|stream| Some((stream, served.upgrade()?))) {
+            for (stream, forges) in
+                listener.incoming().flatten().map_while(|stream| Some((stream, served.upgrade()?)))
+            {
                 std::thread::spawn(move || forges.answer(&stream));
             }
         });
@@ -61,9 +72,17 @@ impl Forges {
 
     /// Sets `git_ref` to a new commit whose only file is this `swell.toml`.
     pub fn commit(&self, provider: &str, git_ref: &str, file: &str) -> String {
-        let head = format!("commit {git_ref}\nmark :1\ncommitter Ada <ada@example.org> 1700000000 +0000\ndata 0\n");
-        let input = format!("{head}M 644 inline swell.toml\ndata {}\n{file}\n\nget-mark :1\n", file.len());
-        let output = piped(&self.repository(provider), &["fast-import", "--quiet", "--force"], &[], input.as_bytes());
+        let head = format!(
+            "commit {git_ref}\nmark :1\ncommitter Ada <ada@example.org> 1700000000 +0000\ndata 0\n"
+        );
+        let input =
+            format!("{head}M 644 inline swell.toml\ndata {}\n{file}\n\nget-mark :1\n", file.len());
+        let output = piped(
+            &self.repository(provider),
+            &["fast-import", "--quiet", "--force"],
+            &[],
+            input.as_bytes(),
+        );
         text(&output.unwrap()).trim().to_owned()
     }
 
@@ -72,11 +91,20 @@ impl Forges {
         let path = match provider {
             "github" => format!("api/v3/repos/team/shop/statuses/{commit}"),
             "gitlab" => format!("api/v4/projects/team%2Fshop/statuses/{commit}"),
-            "bitbucket-cloud" => format!("2.0/repositories/team/shop/commit/{commit}/statuses/build"),
-            "bitbucket-dc" => format!("rest/api/latest/projects/team/repos/shop/commits/{commit}/builds"),
+            "bitbucket-cloud" => {
+                format!("2.0/repositories/team/shop/commit/{commit}/statuses/build")
+            }
+            "bitbucket-dc" => {
+                format!("rest/api/latest/projects/team/repos/shop/commits/{commit}/builds")
+            }
             _ => format!("api/v1/repos/team/shop/statuses/{commit}"),
         };
-        self.statuses.lock().unwrap().get(&format!("/{provider}/{path}")).cloned().unwrap_or_default()
+        self.statuses
+            .lock()
+            .unwrap()
+            .get(&format!("/{provider}/{path}"))
+            .cloned()
+            .unwrap_or_default()
     }
 
     fn answer(&self, mut stream: &TcpStream) -> io::Result<()> {
@@ -84,8 +112,11 @@ impl Forges {
         let mut lines = reader.by_ref().lines().map_while(Result::ok);
         let first = lines.next().unwrap_or_default();
         let [method, target, _] = first.split(' ').collect::<Vec<_>>()[..] else { return Ok(()) };
-        let headers: BTreeMap<String, String> =
-            lines.map_while(|line| line.split_once(": ").map(|(name, value)| (name.to_lowercase(), value.into()))).collect();
+        let headers: BTreeMap<String, String> = lines
+            .map_while(|line| {
+                line.split_once(": ").map(|(name, value)| (name.to_lowercase(), value.into()))
+            })
+            .collect();
         let header = |name: &str| headers.get(name).map_or("", String::as_str);
         let mut body = vec![0; header("content-length").parse().unwrap_or(0)];
         reader.read_exact(&mut body)?;
@@ -112,7 +143,9 @@ impl Forges {
         } else {
             401
         };
-        stream.write_all(&[format!("HTTP/1.1 {status} -\r\nconnection: close\r\n").into_bytes(), rest].concat())
+        stream.write_all(
+            &[format!("HTTP/1.1 {status} -\r\nconnection: close\r\n").into_bytes(), rest].concat(),
+        )
     }
 }
 
@@ -120,10 +153,23 @@ fn path_of(provider: &str) -> String {
     format!("{provider}/{}team/shop.git", if provider == "bitbucket-dc" { "scm/" } else { "" })
 }
 
-fn piped(folder: &Path, arguments: &[&str], variables: &[(&str, &str)], input: &[u8]) -> io::Result<Vec<u8>> {
+fn piped(
+    folder: &Path,
+    arguments: &[&str],
+    variables: &[(&str, &str)],
+    input: &[u8],
+) -> io::Result<Vec<u8>> {
     let mut command = Command::new("git");
-    command.args(["-c", "core.fsync=none"]).args(arguments).current_dir(folder).envs(variables.iter().copied());
-    let mut child = command.env("GIT_CONFIG_GLOBAL", "/dev/null").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    command
+        .args(["-c", "core.fsync=none"])
+        .args(arguments)
+        .current_dir(folder)
+        .envs(variables.iter().copied());
+    let mut child = command
+        .env("GIT_CONFIG_GLOBAL", "/dev/null")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
     let written = child.stdin.take().unwrap().write_all(input);
     let output = child.wait_with_output()?;
     written.map(|()| output.stdout)
@@ -135,22 +181,32 @@ pub fn push_event(provider: &str, commit: &str) -> (&'static str, String) {
     let (event, body) = match provider {
         "gitlab" => {
             let project = json!({ "path_with_namespace": "team/shop" });
-            ("Push Hook", json!({ "object_kind": "push", "ref": git_ref, "after": commit, "project": project }))
+            (
+                "Push Hook",
+                json!({ "object_kind": "push", "ref": git_ref, "after": commit, "project": project }),
+            )
         }
         "bitbucket-cloud" => {
             let new = json!({ "type": "branch", "name": "trunk", "target": { "hash": commit } });
-            ("repo:push", json!({ "push": { "changes": [{ "new": new }] }, "repository": repository }))
+            (
+                "repo:push",
+                json!({ "push": { "changes": [{ "new": new }] }, "repository": repository }),
+            )
         }
         "bitbucket-dc" => {
             let repository = json!({ "slug": "shop", "project": { "key": "TEAM" } });
-            ("repo:refs_changed", json!({ "changes": [{ "refId": git_ref, "toHash": commit }], "repository": repository }))
+            (
+                "repo:refs_changed",
+                json!({ "changes": [{ "refId": git_ref, "toHash": commit }], "repository": repository }),
+            )
         }
         _ => ("push", json!({ "ref": git_ref, "after": commit, "repository": repository })),
     };
     (event, body.to_string())
 }
 
-/// Signs as the provider does and delivers once to `/hooks/HOOK`. Returns the status, if the server answered.
+/// Signs as the provider does and delivers once to `/hooks/HOOK`. Returns the status, if the server
+/// answered.
 pub fn deliver(server: &Client, hook: &str, (event, body): (&str, String)) -> Option<u16> {
     let signature = hex::encode(hmac_sha256(HOOK_SECRET.as_bytes(), &[body.as_bytes()]));
     let (of_event, of_proof, proof) = match hook.split('/').next().unwrap() {

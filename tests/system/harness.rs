@@ -1,4 +1,5 @@
-//! A cluster on this machine for one test: started with `swell dev`, driven as a user drives it, gone without a trace at the end.
+//! A cluster on this machine for one test: started with `swell dev`, driven as a user drives it,
+//! gone without a trace at the end.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -15,7 +16,10 @@ pub use crate::client::{Client, SWELL, WAIT_MAX, text};
 /// Whether this machine lets tests run builds in containers. In CI it must.
 pub fn isolation_is_here() -> bool {
     let root = nix::unistd::geteuid().is_root();
-    assert!(root || std::env::var_os("CI").is_none(), "CI must run as root: containers and control groups are tested");
+    assert!(
+        root || std::env::var_os("CI").is_none(),
+        "CI must run as root: containers and control groups are tested"
+    );
     if !root {
         eprintln!("SKIPPED: this test needs root, for containers and control groups");
     }
@@ -29,7 +33,8 @@ pub struct Conditions {
     pub env: Vec<(&'static str, String)>,
     /// Who runs it; root otherwise.
     pub user: Option<u32>,
-    /// Disks of agents: an agent's name, and the size of the file system that holds all that it keeps.
+    /// Disks of agents: an agent's name, and the size of the file system that holds all that it
+    /// keeps.
     pub disks: Vec<(&'static str, &'static str)>,
     /// Text of the agents' configuration file.
     pub agent_config: String,
@@ -58,8 +63,9 @@ pub fn signal(child: &Child, signal: Signal) {
     nix::sys::signal::kill(Pid::from_raw(child.id() as i32), signal).unwrap();
 }
 
-/// A port that nothing listens on now. It stays bound until this test ends, so that the kernel gives it to no other test, also while its
-/// server is down. A listener with `SO_REUSEADDR` can have it all the same.
+/// A port that nothing listens on now. It stays bound until this test ends, so that the kernel
+/// gives it to no other test, also while its server is down. A listener with `SO_REUSEADDR` can
+/// have it all the same.
 pub fn free_port() -> SocketAddr {
     let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
     socket.set_reuseaddr(true).unwrap();
@@ -81,15 +87,25 @@ impl Dev {
         if let Some(user) = conditions.user {
             // The target folder may lie where an ordinary user cannot go.
             program = folder.path().join("swell");
-            std::fs::hard_link(SWELL, &program).or_else(|_| std::fs::copy(SWELL, &program).map(drop)).unwrap();
+            std::fs::hard_link(SWELL, &program)
+                .or_else(|_| std::fs::copy(SWELL, &program).map(drop))
+                .unwrap();
             std::os::unix::fs::chown(folder.path(), Some(user), Some(user)).unwrap();
         }
         for (agent, size) in &conditions.disks {
             let disk = folder.path().join("data/agents").join(agent);
             std::fs::create_dir_all(&disk).unwrap();
-            mount(&["-t", "tmpfs", "-o", &format!("size={size},mode=755"), "tmpfs", &disk.to_string_lossy()]);
+            mount(&[
+                "-t",
+                "tmpfs",
+                "-o",
+                &format!("size={size},mode=755"),
+                "tmpfs",
+                &disk.to_string_lossy(),
+            ]);
         }
-        let mut dev = Self { client, gateway_admin: free_port(), agents, conditions, program, child: None };
+        let mut dev =
+            Self { client, gateway_admin: free_port(), agents, conditions, program, child: None };
         dev.resume();
         dev.wait_for_agents(agents);
         dev
@@ -106,7 +122,13 @@ impl Dev {
         std::fs::write(&agent_config, &self.conditions.agent_config).unwrap();
         let child = command
             .envs(self.conditions.env.iter().map(|(name, value)| (name, value)))
-            .args(["dev", "--agents", &self.agents.to_string(), "--first-port", &self.first_port.to_string()])
+            .args([
+                "dev",
+                "--agents",
+                &self.agents.to_string(),
+                "--first-port",
+                &self.first_port.to_string(),
+            ])
             .args(["--listen", &self.api.to_string(), "--gateway", &self.gateway.to_string()])
             .args(["--agent-config".as_ref(), agent_config.as_os_str()])
             .args(["--gateway-admin", &self.gateway_admin.to_string()])
@@ -150,7 +172,9 @@ impl Dev {
         });
         let exact = |pid: &i32| {
             let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            let mut words = line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned());
+            let mut words = line
+                .split(|byte| *byte == 0)
+                .map(|word| String::from_utf8_lossy(word).into_owned());
             words.nth(1).as_deref() == Some(role)
         };
         self.processes(&[&data.to_string_lossy()]).into_iter().find(exact)
@@ -187,13 +211,17 @@ impl Dev {
         self.conditions.disks.iter().map(move |(agent, _)| agents.join(agent))
     }
 
-    /// What a stopped cluster left behind: processes, mounts and control groups that name its folder or its targets.
+    /// What a stopped cluster left behind: processes, mounts and control groups that name its
+    /// folder or its targets.
     pub fn left_behind(&self) -> Vec<String> {
         let data = self.data().to_string_lossy().into_owned();
-        let mut left: Vec<String> = self.processes(&[&data]).into_iter().map(|pid| format!("process {pid}")).collect();
+        let mut left: Vec<String> =
+            self.processes(&[&data]).into_iter().map(|pid| format!("process {pid}")).collect();
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
         let disks: Vec<PathBuf> = self.disks().collect();
-        let is_disk = |line: &&str| disks.iter().any(|disk| line.split(' ').nth(4).is_some_and(|at| Path::new(at) == disk));
+        let is_disk = |line: &&str| {
+            disks.iter().any(|disk| line.split(' ').nth(4).is_some_and(|at| Path::new(at) == disk))
+        };
         let of_ours = mounts.lines().filter(|line| line.contains(&data) && !is_disk(line));
         left.extend(of_ours.map(|line| format!("mount {line}")));
         left
@@ -277,7 +305,13 @@ impl Repo {
     #[track_caller]
     pub fn git(&self, arguments: &[&str]) -> String {
         let output = git(&self.path, arguments);
-        assert!(output.status.success(), "git {}: {}{}", arguments.join(" "), text(&output.stdout), text(&output.stderr));
+        assert!(
+            output.status.success(),
+            "git {}: {}{}",
+            arguments.join(" "),
+            text(&output.stdout),
+            text(&output.stderr)
+        );
         text(&output.stdout) + &text(&output.stderr)
     }
 }
@@ -285,7 +319,14 @@ impl Repo {
 /// git without the user's own settings.
 pub fn git(folder: &Path, arguments: &[&str]) -> Output {
     Command::new("git")
-        .args(["-c", "user.name=Ada", "-c", "user.email=ada@example.org", "-c", "commit.gpgsign=false"])
+        .args([
+            "-c",
+            "user.name=Ada",
+            "-c",
+            "user.email=ada@example.org",
+            "-c",
+            "commit.gpgsign=false",
+        ])
         .args(arguments)
         .current_dir(folder)
         .env("GIT_CONFIG_GLOBAL", "/dev/null")

@@ -1,4 +1,5 @@
-//! After the rollout: health that goes bad and good again, the output of services, restarts and cordons, as the person on call meets them.
+//! After the rollout: health that goes bad and good again, the output of services, restarts and
+//! cordons, as the person on call meets them.
 
 use std::{collections::BTreeSet, fs, process::Child};
 
@@ -12,7 +13,8 @@ use crate::{
 
 const HOST: &str = "web.shop.production";
 
-/// Starts in place, prints what a terminal must not get, and crashes while its release has a file `crash`.
+/// Starts in place, prints what a terminal must not get, and crashes while its release has a file
+/// `crash`.
 const WORKER: &str = r#"#!/bin/sh
 printf '\033]0;title\007\033[31mworker is up\rforged\n'
 until [ -e crash ]; do sleep 0.2; done
@@ -44,8 +46,11 @@ fn deployed() -> Dev {
     dev.ok(&["repo", "create", "shop"]);
     dev.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
     let repo = Repo::of(dev.folder.path(), "shop", &example("hello"));
-    let file = quick(&repo.path).replace("prefix=$OUT", "prefix=$OUT && install worker $OUT/bin && seq 300000");
-    repo.write("worker", WORKER).write("swell.toml", &(file + WORKER_SERVICE)).commit("add a worker");
+    let file = quick(&repo.path)
+        .replace("prefix=$OUT", "prefix=$OUT && install worker $OUT/bin && seq 300000");
+    repo.write("worker", WORKER)
+        .write("swell.toml", &(file + WORKER_SERVICE))
+        .commit("add a worker");
     repo.push(&dev, "shop");
     assert_eq!(dev.ended_build(&dev.newest_build("shop", 0))["failure"], Value::Null);
     let rollout = dev.ended_rollout("shop", 0);
@@ -79,20 +84,32 @@ fn service_that_breaks_after_its_rollout_is_seen_read_and_restarted() {
     let dev = deployed();
     assert_says(&dev.ok(&["status", "r1"]), &["on 2 targets, all healthy"]);
     let (all, last) = (dev.ok(&["logs", "b1"]), dev.ok(&["logs", "b1", "--tail", "100"]));
-    assert!(all.lines().count() > 300_000 && last.lines().count() == 100 && all.ends_with(&last), "{last}");
+    assert!(
+        all.lines().count() > 300_000 && last.lines().count() == 100 && all.ends_with(&last),
+        "{last}"
+    );
 
     let followed = dev.folder.path().join("followed");
     let output = fs::File::create(&followed).unwrap();
-    let _follower = Follower(dev.command().args(["logs", "shop", "-f", "--json"]).stdout(output).spawn().unwrap());
+    let _follower = Follower(
+        dev.command().args(["logs", "shop", "-f", "--json"]).stdout(output).spawn().unwrap(),
+    );
     let times = |text: &str| fs::read_to_string(&followed).unwrap().matches(text).count();
     let logs = dev.ok(&["logs", "shop/worker", "--since", "1h"]);
     assert_says(&logs, &["web-1 worker | worker is up", "web-2 worker | forged"]);
-    assert!(!logs.contains('\u{1b}') && !logs.contains("title") && !logs.contains("listens"), "{logs}");
+    assert!(
+        !logs.contains('\u{1b}') && !logs.contains("title") && !logs.contains("listens"),
+        "{logs}"
+    );
     assert_says(&dev.fails(&["logs", "shop/wroker"], 2), &["no service wroker", "web, worker"]);
 
-    // It stops nothing: starts are counted below. With the first one's port it would end also without the lock on the folder.
+    // It stops nothing: starts are counted below. With the first one's port it would end also
+    // without the lock on the folder.
     let (data, api) = (dev.data().display().to_string(), dev.api.to_string());
-    assert_says(&dev.fails(&["dev", "--data", &data, "--listen", &api], 2), &["another `swell dev` is running"]);
+    assert_says(
+        &dev.fails(&["dev", "--data", &data, "--listen", &api], 2),
+        &["another `swell dev` is running"],
+    );
 
     outage_is_said_everywhere_and_mended(&dev);
     restart_fails_no_request(&dev);
@@ -101,7 +118,8 @@ fn service_that_breaks_after_its_rollout_is_seen_read_and_restarted() {
     });
     crashes_are_counted_and_stop_a_restart(&dev);
 
-    let instances = || (0..40).map(|_| ask(dev.gateway, HOST, "/").unwrap()).collect::<BTreeSet<_>>();
+    let instances =
+        || (0..40).map(|_| ask(dev.gateway, HOST, "/").unwrap()).collect::<BTreeSet<_>>();
     let other = ask(([127, 0, 0, 1], port(&dev, "web-2")).into(), HOST, "/").unwrap();
     dev.wait_until("both targets take traffic", |_| instances().len() == 2);
     dev.ok(&["fleet", "cordon", "web-1", "--why", "its disk is replaced"]);
@@ -113,7 +131,13 @@ fn outage_is_said_everywhere_and_mended(dev: &Dev) {
         ask(([127, 0, 0, 1], port(dev, target)).into(), HOST, "/break").unwrap();
         dev.wait_until(&format!("it is {state}"), |dev| health(dev)["state"] == state);
     }
-    for arguments in [&["status"][..], &["status", "shop"], &["env", "show", "production"], &["why", "shop"], &["why", "r1"]] {
+    for arguments in [
+        &["status"][..],
+        &["status", "shop"],
+        &["env", "show", "production"],
+        &["why", "shop"],
+        &["why", "r1"],
+    ] {
         assert_says(&dev.ok(arguments), &["down: 0 of 2 targets healthy", "503"]);
     }
     assert_says(&dev.fails(&["doctor"], 1), &["shop in production is down"]);
@@ -124,11 +148,15 @@ fn outage_is_said_everywhere_and_mended(dev: &Dev) {
 
 fn restart_fails_no_request(dev: &Dev) {
     dev.wait_until("the gateway routes", |dev| matches!(ask(dev.gateway, HOST, "/"), Ok((200, _))));
-    let (users, before) = (Traffic::start(dev.gateway, HOST, 2), ["web-1", "web-2"].map(|target| port(dev, target)));
+    let (users, before) =
+        (Traffic::start(dev.gateway, HOST, 2), ["web-1", "web-2"].map(|target| port(dev, target)));
     dev.ok(&["restart", "shop", "--detach"]);
     dev.wait_until("the restart has ended", |dev| {
         let deployment = dev.get("/v1/deployments")["items"][0].take();
-        assert_ne!(deployment["health"]["healthy"], 0, "one worker stops at a time: {deployment:#}");
+        assert_ne!(
+            deployment["health"]["healthy"], 0,
+            "one worker stops at a time: {deployment:#}"
+        );
         deployment["restart"]["state"] != "restarting"
     });
     assert!(port(dev, "web-1") != before[0] && port(dev, "web-2") != before[1]);
@@ -139,9 +167,15 @@ fn crashes_are_counted_and_stop_a_restart(dev: &Dev) {
     let crash = dev.data().join("agents/web-1/current/shop/crash");
     fs::write(&crash, "").unwrap();
     dev.wait_until("it was restarted", |dev| health(dev)["restarts"] != 0);
-    assert_says(&dev.ok(&["events", "--subject", "target/web-1"]), &["instance.restarted: shop/worker: exit 7, restart 1"]);
+    assert_says(
+        &dev.ok(&["events", "--subject", "target/web-1"]),
+        &["instance.restarted: shop/worker: exit 7, restart 1"],
+    );
     assert_says(&dev.ok(&["logs", "shop", "--target", "web-1"]), &["web-1 worker | last words"]);
     let untouched = port(dev, "web-2");
-    assert_says(&dev.fails(&["restart", "shop"], 1), &["0 of 2 targets restarted; web-1 did not become healthy", "exit 7"]);
+    assert_says(
+        &dev.fails(&["restart", "shop"], 1),
+        &["0 of 2 targets restarted; web-1 did not become healthy", "exit 7"],
+    );
     assert_eq!(port(dev, "web-2"), untouched);
 }

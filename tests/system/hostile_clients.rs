@@ -1,4 +1,5 @@
-//! What clients may try at the ports of a server and a gateway that run as processes. The crates' own tests have the details of each rule.
+//! What clients may try at the ports of a server and a gateway that run as processes. The crates'
+//! own tests have the details of each rule.
 
 use std::{
     fs,
@@ -45,7 +46,16 @@ fn deploy(dev: &Dev, pipeline: &str, environment: &str) {
     dev.ok(&["env", "create", environment]);
     dev.ok(&["repo", "create", pipeline]);
     dev.ok(&["pipeline", "create", pipeline, "--repo", pipeline]);
-    dev.ok(&["artifact", "push", pipeline, out, "--file", &format!("{out}/swell.toml"), "--commit", &commit]);
+    dev.ok(&[
+        "artifact",
+        "push",
+        pipeline,
+        out,
+        "--file",
+        &format!("{out}/swell.toml"),
+        "--commit",
+        &commit,
+    ]);
     dev.ok(&["deploy", pipeline, "--env", environment]);
 }
 
@@ -71,12 +81,17 @@ fn gateway_hides_other_environments_and_passes_on_no_forged_address() {
     let production = SpareGateway::start(&dev);
     let status = |gateway, host| ask(gateway, host, "/").ok().map(|(status, _)| status);
     dev.wait_until("both are served", |dev| {
-        [status(dev.gateway, "web.internal.staging"), status(production.address, "web.shop.production")] == [Some(200); 2]
+        [
+            status(dev.gateway, "web.internal.staging"),
+            status(production.address, "web.shop.production"),
+        ] == [Some(200); 2]
     });
     assert_eq!(status(production.address, "web.internal.staging"), Some(404));
 
-    let forged = "x-forwarded-for: 192.0.2.7\r\nforwarded: for=192.0.2.7\r\nx-real-ip: 192.0.2.7\r\n";
-    let request = format!("GET / HTTP/1.1\r\nhost: web.shop.production\r\n{forged}connection: close\r\n\r\n");
+    let forged =
+        "x-forwarded-for: 192.0.2.7\r\nforwarded: for=192.0.2.7\r\nx-real-ip: 192.0.2.7\r\n";
+    let request =
+        format!("GET / HTTP/1.1\r\nhost: web.shop.production\r\n{forged}connection: close\r\n\r\n");
     let seen = std::io::read_to_string(send(production.address, &request).1).unwrap();
     assert!(seen.contains("127.0.0.1") && !seen.contains("192.0.2.7"), "{seen}");
 }
@@ -85,23 +100,40 @@ fn gateway_hides_other_environments_and_passes_on_no_forged_address() {
 fn server_refuses_hoarded_streams_tiny_chunks_and_empty_bodies_and_serves_others() {
     let dev = Dev::start(1);
     let head = |line: &str, role: &str| {
-        format!("{line} HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {}\r\n", dev.create_token(&[role, "--role", role]))
+        format!(
+            "{line} HTTP/1.1\r\nhost: a\r\nauthorization: Bearer {}\r\n",
+            dev.create_token(&[role, "--role", role])
+        )
     };
 
     let stream = head("GET /v1/events?after=0.0", "viewer") + "accept: text/event-stream\r\n\r\n";
     let streams: Vec<_> = (0..200).map(|_| send(dev.api, &stream)).collect();
     let count = |wanted| streams.iter().filter(|(status, _)| *status == wanted).count();
-    assert!((1..=64).contains(&count(200)) && count(200) + count(429) == streams.len(), "{} were served", count(200));
+    assert!(
+        (1..=64).contains(&count(200)) && count(200) + count(429) == streams.len(),
+        "{} were served",
+        count(200)
+    );
 
-    let chunks = head("POST /v1/pipelines", "developer") + "transfer-encoding: chunked\r\n\r\n" + &"1\r\n \r\n".repeat(1100);
+    let chunks = head("POST /v1/pipelines", "developer")
+        + "transfer-encoding: chunked\r\n\r\n"
+        + &"1\r\n \r\n".repeat(1100);
     let (status, answer) = send(dev.api, &chunks);
     assert!(status == 400 && has_line(answer, "tiny_chunks"), "{status}");
 
-    let (_, problem) = dev.request(Method::POST, "/v1/targets/web-1/cordon", |request| request).unwrap();
+    let (_, problem) =
+        dev.request(Method::POST, "/v1/targets/web-1/cordon", |request| request).unwrap();
     assert_eq!(problem["code"], "invalid", "{problem}");
 
-    let document = |fields: &str| send(dev.api, &format!("GET /openapi.json HTTP/1.1\r\nhost: a\r\n{fields}\r\n"));
-    let tag = document("").1.lines().map(Result::unwrap).find_map(|line| Some(line.strip_prefix("etag: ")?.to_owned())).unwrap();
+    let document = |fields: &str| {
+        send(dev.api, &format!("GET /openapi.json HTTP/1.1\r\nhost: a\r\n{fields}\r\n"))
+    };
+    let tag = document("")
+        .1
+        .lines()
+        .map(Result::unwrap)
+        .find_map(|line| Some(line.strip_prefix("etag: ")?.to_owned()))
+        .unwrap();
     assert_eq!(document(&format!("if-none-match: {tag}\r\n")).0, 304);
 
     // While the streams are still open.
@@ -112,7 +144,8 @@ fn server_refuses_hoarded_streams_tiny_chunks_and_empty_bodies_and_serves_others
         page("after=0.0&limit=2")["items"].as_array().unwrap()[..],
         [first["items"][0].clone(), second["items"][0].clone()]
     );
-    let (status, _) = dev.request(Method::GET, "/v1/events?after=0.0&cursor=1.0", |request| request).unwrap();
+    let (status, _) =
+        dev.request(Method::GET, "/v1/events?after=0.0&cursor=1.0", |request| request).unwrap();
     assert_eq!(status, 422, "the second page would be the first again");
     drop(streams);
 }

@@ -1,4 +1,5 @@
-//! Joiners and certificates from the wrong side, and machines that come back after a rotation of the CA.
+//! Joiners and certificates from the wrong side, and machines that come back after a rotation of
+//! the CA.
 
 use std::{net::SocketAddr, process::Command};
 
@@ -29,7 +30,11 @@ pub fn ask(
 ) -> String {
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let answer: reqwest::Result<String> = block_on(async {
-        let http = reqwest::Client::builder().no_proxy().timeout(WAIT_MAX).tls_backend_preconfigured(tls).build()?;
+        let http = reqwest::Client::builder()
+            .no_proxy()
+            .timeout(WAIT_MAX)
+            .tls_backend_preconfigured(tls)
+            .build()?;
         let answer = complete(http.request(method, format!("https://{to}{path}"))).send().await?;
         Ok(format!("{} {}", answer.status().as_u16(), text(&answer.bytes().await?)))
     });
@@ -42,8 +47,13 @@ fn whoami(tls: ClientConfig, to: SocketAddr) -> String {
 
 /// Joins as the agent `name`, with a key in memory.
 pub fn join(token: &JoinToken, name: &str) -> Identity {
-    let applicant =
-        Applicant::Agent { name: name.to_owned(), region: None, zone: None, labels: Default::default(), address: None };
+    let applicant = Applicant::Agent {
+        name: name.to_owned(),
+        region: None,
+        zone: None,
+        labels: Default::default(),
+        address: None,
+    };
     block_on(swell_session::join(MachineKey::in_memory().unwrap(), token, applicant)).unwrap()
 }
 
@@ -58,7 +68,10 @@ fn assert_has(said: String, part: &str) {
 
 #[track_caller]
 fn wait_for_denial(servers: &Servers, reason: &str, request: &str) {
-    let is_it = |event: &Value| event["data"]["reason"] == reason && event["data"]["request"].as_str().unwrap().contains(request);
+    let is_it = |event: &Value| {
+        event["data"]["reason"] == reason
+            && event["data"]["request"].as_str().unwrap().contains(request)
+    };
     servers.at(1).wait_until(&format!("the audit has {reason} for {request}"), |client| {
         client.get("/v1/events?only=audit&limit=500")["items"].as_array().unwrap().iter().any(is_it)
     });
@@ -66,8 +79,14 @@ fn wait_for_denial(servers: &Servers, reason: &str, request: &str) {
 
 /// Starts an agent on the folder of `machine`.
 fn start_agent(servers: &Servers, machine: &str, arguments: &[&str]) {
-    let mut command = servers.command(machine, &["agent", "--config=/dev/null", "--allow-unisolated", "--peer-port=0"]);
-    command.arg("--service-data").arg(servers.data("services")).arg("--id-claims").arg(servers.data("ids")).args(arguments);
+    let mut command = servers
+        .command(machine, &["agent", "--config=/dev/null", "--allow-unisolated", "--peer-port=0"]);
+    command
+        .arg("--service-data")
+        .arg(servers.data("services"))
+        .arg("--id-claims")
+        .arg(servers.data("ids"))
+        .args(arguments);
     servers.spawn(machine, command);
 }
 
@@ -83,22 +102,40 @@ fn wait_for_log(servers: &Servers, machine: &str, part: &str) {
 fn wrong_joiners_and_claims_are_refused_told_why_and_recorded() {
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
     let token = |more: &[&str]| servers.join_token(&[&["--role=agent"], more].concat());
-    let (expired, once, many, revoked) = (token(&["--ttl=1s"]), token(&[]), token(&["--uses=9", "--label=role=web"]), token(&[]));
-    let id =
-        |token: &str| swell_model::ids::TokenId::of(&swell_security::tokens::hash(token.split('.').next().unwrap())).to_string();
+    let (expired, once, many, revoked) =
+        (token(&["--ttl=1s"]), token(&[]), token(&["--uses=9", "--label=role=web"]), token(&[]));
+    let id = |token: &str| {
+        swell_model::ids::TokenId::of(&swell_security::tokens::hash(
+            token.split('.').next().unwrap(),
+        ))
+        .to_string()
+    };
     servers.at(1).ok(&["token", "revoke", &id(&revoked)]);
     start_agent(&servers, "web-1", &["--name=web-1", "--join", &once]);
     servers.at(1).wait_for_agents(1);
-    servers
-        .at(1)
-        .wait_until("the token has expired", |client| client.get(&format!("/v1/tokens/{}", id(&expired)))["state"] == "expired");
-    let (wrong, of_runner) = (many.replacen("agent_", "agent_0", 1), servers.join_token(&["--role=runner"]));
+    servers.at(1).wait_until("the token has expired", |client| {
+        client.get(&format!("/v1/tokens/{}", id(&expired)))["state"] == "expired"
+    });
+    let (wrong, of_runner) =
+        (many.replacen("agent_", "agent_0", 1), servers.join_token(&["--role=runner"]));
     let attempts = [
-        (&wrong, "--name=web-2", "join token does not belong to this cluster", "unknown-token", "/v1/join"),
+        (
+            &wrong,
+            "--name=web-2",
+            "join token does not belong to this cluster",
+            "unknown-token",
+            "/v1/join",
+        ),
         (&expired, "--name=web-2", "has expired", "token-expired", "expired"),
         (&once, "--name=web-2", "is used up", "token-used-up", "used up"),
         (&revoked, "--name=web-2", "was revoked", "token-revoked", "/v1/join"),
-        (&of_runner, "--name=web-2", "does not allow the role `agent`", "forbidden", "role `agent`"),
+        (
+            &of_runner,
+            "--name=web-2",
+            "does not allow the role `agent`",
+            "forbidden",
+            "role `agent`",
+        ),
         (&many, "--name=web-1", "belongs to another machine", "forbidden", "`web-1`"),
         (&many, "--label=role=db", "does not allow the label", "forbidden", "role=db"),
         (&many, "--zone=b", "does not allow the zone", "forbidden", "zone `b`"),
@@ -117,7 +154,9 @@ fn wrong_joiners_and_claims_are_refused_told_why_and_recorded() {
     servers.kill("web-1");
     std::fs::remove_file(servers.data("web-1").join("identity/credentials.json")).unwrap();
     start_agent(&servers, "web-1", &["--name=web-1", "--join", &once]);
-    servers.wait_until("it has joined again", |_| Identity::load(&servers.data("web-1")).unwrap().is_some());
+    servers.wait_until("it has joined again", |_| {
+        Identity::load(&servers.data("web-1")).unwrap().is_some()
+    });
     for (claims, property) in [
         (["--name=web-1", "--label=role=db"], "labels"),
         (["--name=web-1", "--address=192.0.2.7"], "address"),
@@ -144,12 +183,21 @@ fn wrong_certificates_are_refused_on_both_ports_told_why_and_recorded() {
         assert_has(whoami(tls, api), "no agent, runner or gateway of this cluster");
     }
     wait_for_denial(&servers, "unknown-certificate", "/v1/whoami");
-    assert_has(ask(agent.client_config(), api, Method::GET, "/v1/runners/session", |request| request), "needs the role runner");
+    assert_has(
+        ask(agent.client_config(), api, Method::GET, "/v1/runners/session", |request| request),
+        "needs the role runner",
+    );
     wait_for_denial(&servers, "forbidden", "/v1/runners/session");
 
     let authority = own.first_authority().unwrap().unwrap();
-    let stale =
-        ServerIdentity::certify_offline(&servers.data("stale"), &authority, own.seal_key.clone(), 2, own.generation - 1).unwrap();
+    let stale = ServerIdentity::certify_offline(
+        &servers.data("stale"),
+        &authority,
+        own.seal_key.clone(),
+        2,
+        own.generation - 1,
+    )
+    .unwrap();
     let removed = server_identity(&servers, 2).peer_configs().1;
     assert_has(whoami(removed.clone(), peer), "404");
     servers.at(1).ok(&["cluster", "remove", "2", "--force"]);
@@ -166,12 +214,21 @@ fn wrong_certificates_are_refused_on_both_ports_told_why_and_recorded() {
 
     servers.at(1).wait_for_agents(1);
     let certificate = servers.data("web-1").join("identity/certificate.pem");
-    let serial =
-        text(&Command::new("openssl").args(["x509", "-noout", "-serial", "-in"]).arg(certificate).output().unwrap().stdout);
+    let serial = text(
+        &Command::new("openssl")
+            .args(["x509", "-noout", "-serial", "-in"])
+            .arg(certificate)
+            .output()
+            .unwrap()
+            .stdout,
+    );
     servers.at(1).ok(&["token", "revoke", serial.trim().trim_start_matches("serial=")]);
     wait_for_log(&servers, "web-1", "was revoked");
     let revoked = Identity::load(&servers.data("web-1")).unwrap().unwrap();
-    assert_has(ask(revoked.client_config(), api, Method::POST, "/v1/renew", |request| request), "was revoked");
+    assert_has(
+        ask(revoked.client_config(), api, Method::POST, "/v1/renew", |request| request),
+        "was revoked",
+    );
     wait_for_denial(&servers, "token-revoked", "/v1/renew");
     assert_has(whoami(agent.client_config(), api), "200");
 }
@@ -192,13 +249,18 @@ fn machines_that_missed_two_rotations_return_after_all_were_off_for_40_days() {
         assert_has(warnings, "server 3 (server-3) may still trust the former CA");
         servers.kill(3);
     }
-    let authority: Digest = servers.at(1).get("/v1/cluster/ca")["hash"].as_str().unwrap().parse().unwrap();
+    let authority: Digest =
+        servers.at(1).get("/v1/cluster/ca")["hash"].as_str().unwrap().parse().unwrap();
     let root = servers.data("ca.pem");
     assert_ne!(server_identity(&servers, 3).identity.authority(), authority);
     std::fs::write(&root, servers.at(1).ok(&["cluster", "ca", "show", "--pem"])).unwrap();
     for root in [root, servers.data("web-1").join("identity/ca.pem")] {
         let url = format!("https://{}/livez", servers.at(1).api);
-        let curl = Command::new("curl").args(["-fsS", "--noproxy", "*", &url, "--cacert"]).arg(root).output().unwrap();
+        let curl = Command::new("curl")
+            .args(["-fsS", "--noproxy", "*", &url, "--cacert"])
+            .arg(root)
+            .output()
+            .unwrap();
         assert!(curl.status.success(), "{}", text(&curl.stderr));
     }
 
@@ -216,10 +278,15 @@ fn machines_that_missed_two_rotations_return_after_all_were_off_for_40_days() {
     }
     start_agent(&servers, "web-2", &["--name=web-2", "--join", &token]);
     wait_for_log(&servers, "web-2", "before the CA was rotated");
-    assert_eq!(join(&servers.join_token(&["--role=agent"]).parse().unwrap(), "web-3").authority(), authority);
+    assert_eq!(
+        join(&servers.join_token(&["--role=agent"]).parse().unwrap(), "web-3").authority(),
+        authority
+    );
     servers.at(3).wait_for_agents(1);
 
     let before = server_identity(&servers, 1).identity.credentials();
     servers.set_clock(1, 41 * DAY_MS);
-    servers.wait_until("the server has renewed after a day", |_| server_identity(&servers, 1).identity.credentials() != before);
+    servers.wait_until("the server has renewed after a day", |_| {
+        server_identity(&servers, 1).identity.credentials() != before
+    });
 }

@@ -1,4 +1,5 @@
-//! Images from a registry and from files, builds in them, and the provenance of what they made, on three servers.
+//! Images from a registry and from files, builds in them, and the provenance of what they made, on
+//! three servers.
 
 use std::{
     fs,
@@ -58,9 +59,15 @@ struct Registry(Child);
 impl Registry {
     fn start(folder: &Path, address: SocketAddr) -> Self {
         sh(folder, REGISTRY_FILES);
-        let http = format!("http: {{addr: '{address}', tls: {{certificate: registry.pem, key: registry.key}}}}");
+        let http = format!(
+            "http: {{addr: '{address}', tls: {{certificate: registry.pem, key: registry.key}}}}"
+        );
         let rest = "storage: {filesystem: {rootdirectory: registry}}\nauth: {htpasswd: {realm: test, path: htpasswd}}";
-        fs::write(folder.join("registry.yml"), format!("version: 0.1\nlog: {{level: error}}\n{http}\n{rest}\n")).unwrap();
+        fs::write(
+            folder.join("registry.yml"),
+            format!("version: 0.1\nlog: {{level: error}}\n{http}\n{rest}\n"),
+        )
+        .unwrap();
         Self(
             Command::new("docker-registry")
                 .args(["serve", "registry.yml"])
@@ -97,16 +104,28 @@ fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_off
     let path = |name: &str| folder.join(name).display().to_string();
     let registry = Registry::start(folder, address);
     fs::write(path("images.py"), include_str!("images.py")).unwrap();
-    let digest = sh(folder, "mkdir outside; echo safe > outside/victim; /usr/bin/python3 images.py make");
-    let server_config = format!("[[registry]]\nhost = '{address}'\nlogin = 'registry'\nca_file = '{}'\n", path("registry.pem"));
-    let servers =
-        Servers::start(Setup { runners: 1, server_config, env: vec![("NO_PROXY", "127.0.0.1".to_owned())], ..Setup::default() });
+    let digest =
+        sh(folder, "mkdir outside; echo safe > outside/victim; /usr/bin/python3 images.py make");
+    let server_config = format!(
+        "[[registry]]\nhost = '{address}'\nlogin = 'registry'\nca_file = '{}'\n",
+        path("registry.pem")
+    );
+    let servers = Servers::start(Setup {
+        runners: 1,
+        server_config,
+        env: vec![("NO_PROXY", "127.0.0.1".to_owned())],
+        ..Setup::default()
+    });
     let (client, other) = (servers.at(1), servers.at(2));
     client.wait_until("the registry listens", |_| TcpStream::connect(address).is_ok());
     let index = sh(folder, &format!("/usr/bin/python3 images.py push {address}"));
     let refused = |arguments: &[&str], words: &str| {
         let output = client.swell(arguments);
-        assert!(!output.status.success() && text(&output.stderr).contains(words), "{arguments:?}: {}", text(&output.stderr));
+        assert!(
+            !output.status.success() && text(&output.stderr).contains(words),
+            "{arguments:?}: {}",
+            text(&output.stderr)
+        );
     };
 
     // An image has one digest, whichever way it comes.
@@ -124,29 +143,43 @@ fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_off
     other.ok(&["image", "import", &path("saved.tar.gz")]);
     other.ok(&["image", "import", &path("layout"), "--name", "layout"]);
     let listed = other.ok(&["image", "ls"]);
-    assert!(listed.contains(&format!("{pulled}, layout, pinned, saved:1")) && listed.contains(&digest), "{listed}");
+    assert!(
+        listed.contains(&format!("{pulled}, layout, pinned, saved:1")) && listed.contains(&digest),
+        "{listed}"
+    );
 
     let commit = build_through_a_restart(&servers, &pulled, &path("hostile.tar"));
 
     // A hostile layer stays in its image, and the layer below it is not fetched again.
-    let inside =
-        "test $(cat /stolen) = absolute; test ! -e /device; test ! -e /pipe; test -e /proc/1 -a -e swell.toml -a ! -L /etc";
+    let inside = "test $(cat /stolen) = absolute; test ! -e /device; test ! -e /pipe; test -e /proc/1 -a -e swell.toml -a ! -L /etc";
     let hostile = push_build(&client, "hostile", &format!("image = '{pulled}'\nrun = '{inside}'"));
-    assert!(log_of(&client, &hostile, "ready-to-deploy").contains("fetching 1 of the image's 2 layers"));
+    assert!(
+        log_of(&client, &hostile, "ready-to-deploy").contains("fetching 1 of the image's 2 layers")
+    );
     assert_eq!(sh(folder, "ls outside; cat outside/victim"), "victim\nsafe\n");
     let color = r#"/usr/bin/python3 -c 'import os, sys; print(os.getxattr(sys.argv[1], "user.color"))' */files/usr/bin/tool"#;
     assert_eq!(sh(&servers.data("runner-1").join("images/layers"), color), "b'blue'\n");
 
     // Writes to the image count against the build's disk.
-    let fat = push_build(&client, "fat", &format!("image = '{digest}'\ndisk = '16MiB'\nrun = 'cat /dev/zero > /opt/fat'"));
+    let fat = push_build(
+        &client,
+        "fat",
+        &format!("image = '{digest}'\ndisk = '16MiB'\nrun = 'cat /dev/zero > /opt/fat'"),
+    );
     let log = log_of(&client, &fat, "build-failed");
-    assert!(log.contains("more than the 16MiB of [build].disk") && !log.contains("fetching"), "{log}");
+    assert!(
+        log.contains("more than the 16MiB of [build].disk") && !log.contains("fetching"),
+        "{log}"
+    );
 
     client.ok(&["image", "rm", &pulled]);
     client.ok(&["image", "rm", &digest]);
     refused(&["image", "rm", "layout"], "swell image ls");
     assert_eq!(client.get("/v1/images")["items"], Value::Array(Vec::new()));
-    assert!(log_of(&client, &push_build(&client, "late", "image = 'layout'"), "build-failed").contains("has no image `layout`"));
+    assert!(
+        log_of(&client, &push_build(&client, "late", "image = 'layout'"), "build-failed")
+            .contains("has no image `layout`")
+    );
 
     client.ok(&["artifact", "pull", "shop@1", &path("shop")]);
     client.ok(&["artifact", "pull", "hostile@1", &path("other")]);
@@ -157,13 +190,17 @@ fn builds_run_in_pulled_and_imported_images_and_their_provenance_is_verified_off
     verify_offline(folder, &commit, &digest);
 }
 
-/// Builds `shop@1` in the image `name`. Between its phases the runner is killed, and the name moves to `next`. Returns the commit.
+/// Builds `shop@1` in the image `name`. Between its phases the runner is killed, and the name moves
+/// to `next`. Returns the commit.
 fn build_through_a_restart(servers: &Servers, name: &str, next: &str) -> String {
     let client = servers.at(1);
     client.ok(&["repo", "create", "shop"]);
     client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
     let repo = Repo::of(client.folder.path(), "shop", &example("hello"));
-    let build = format!("image = '{name}'\nenv = {{ SIZE = 'file' }}\nrun = 'sh -e check; /bin/{} || true'", gate(&client));
+    let build = format!(
+        "image = '{name}'\nenv = {{ SIZE = 'file' }}\nrun = 'sh -e check; /bin/{} || true'",
+        gate(&client)
+    );
     let package = "run = 'sh -e check; echo {} > $OUT/sbom.cdx.json'";
     let commit = repo
         .write("check", IN_THE_IMAGE)
@@ -186,9 +223,16 @@ fn build_through_a_restart(servers: &Servers, name: &str, next: &str) -> String 
 
 fn verify_offline(folder: &Path, commit: &str, image: &str) {
     sh(folder, VERIFY_ELSEWHERE);
-    sh(folder, "echo {} > sbom; openssl genpkey -algorithm ed25519 | openssl pkey -pubout > stranger.pem");
+    sh(
+        folder,
+        "echo {} > sbom; openssl genpkey -algorithm ed25519 | openssl pkey -pubout > stranger.pem",
+    );
     for (arguments, code, words) in [
-        (format!("--key cluster.pem --pipeline shop --commit {commit} --sbom sbom").as_str(), 0, image),
+        (
+            format!("--key cluster.pem --pipeline shop --commit {commit} --sbom sbom").as_str(),
+            0,
+            image,
+        ),
         ("--key stranger.pem", 1, "another key"),
         ("--key cluster.pem --provenance other.intoto.jsonl", 1, "as its artifact"),
         ("--key cluster.pem --pipeline bank", 1, "as its pipeline"),

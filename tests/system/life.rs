@@ -1,4 +1,5 @@
-//! The whole life of five real services on one cluster, side by side: from the first push until nothing is left.
+//! The whole life of five real services on one cluster, side by side: from the first push until
+//! nothing is left.
 
 use std::{
     fs,
@@ -54,7 +55,8 @@ const KINDS: [Kind; 5] = [
     Kind {
         name: "redis",
         files: &[],
-        // One program has all of Redis's roles, and Debian's package of the tools starts no server on this machine.
+        // One program has all of Redis's roles, and Debian's package of the tools starts no server
+        // on this machine.
         package: "cp /usr/bin/redis-check-rdb $OUT/redis-server && echo syslog-ident $(cat VERSION) > $OUT/redis.conf",
         service: r#"command = ["./redis-server", "redis.conf", "--bind", "127.0.0.1", "--port", "${port.main}", "--dir", "${data}/db"]
 data = ["db"]
@@ -151,7 +153,10 @@ bake = "1s"
             self.wait_for_version(dev, name, version);
         };
         release(name, "first", 0);
-        assert!(dev.ok(&["plan", name, "-e", "production"]).contains(": first\n"), "the plan names the commit's subject");
+        assert!(
+            dev.ok(&["plan", name, "-e", "production"]).contains(": first\n"),
+            "the plan names the commit's subject"
+        );
 
         // Changed, in another file of a renamed repository.
         dev.ok(&["repo", "rename", name, renamed]);
@@ -165,7 +170,10 @@ bake = "1s"
         dev.ok(&["pipeline", "rename", name, renamed, "--yes"]);
         dev.ok(&["deploy", renamed, "-e", "production"]);
         self.wait_for_version(dev, renamed, "second");
-        assert_eq!(dev.get(&format!("/v1/builds?pipeline={renamed}"))["items"].as_array().unwrap().len(), 2);
+        assert_eq!(
+            dev.get(&format!("/v1/builds?pipeline={renamed}"))["items"].as_array().unwrap().len(),
+            2
+        );
 
         self.hang_and_restart(dev, renamed);
         dev.ok(&["rollback", renamed, "--to", "1"]);
@@ -181,13 +189,23 @@ bake = "1s"
     fn hang_and_restart(&self, dev: &Dev, pipeline: &str) {
         let log = dev.folder.path().join(format!("{pipeline}.log"));
         let follow = ["logs", pipeline, "-e", "production", "-f", "--tail", "1000"];
-        let _follower = Running(dev.command().args(follow).stdout(fs::File::create(&log).unwrap()).spawn().unwrap());
+        let _follower = Running(
+            dev.command().args(follow).stdout(fs::File::create(&log).unwrap()).spawn().unwrap(),
+        );
         let starts = || fs::read_to_string(&log).unwrap().matches(self.greeting).count();
-        dev.wait_until(&format!("the log of {pipeline} shows its start"), |_| starts() == TARGETS.len());
+        dev.wait_until(&format!("the log of {pipeline} shows its start"), |_| {
+            starts() == TARGETS.len()
+        });
         wait_for_health(dev, pipeline, "healthy");
-        for shim in dev.processes(&["shim", &dev.data().to_string_lossy(), &format!("/pipelines/{pipeline}/")]) {
+        for shim in dev.processes(&[
+            "shim",
+            &dev.data().to_string_lossy(),
+            &format!("/pipelines/{pipeline}/"),
+        ]) {
             // A probe may have ended meanwhile.
-            descendants(shim).into_iter().for_each(|process| _ = kill(Pid::from_raw(process), Signal::SIGSTOP));
+            descendants(shim)
+                .into_iter()
+                .for_each(|process| _ = kill(Pid::from_raw(process), Signal::SIGSTOP));
         }
         let broken = Instant::now();
         dev.wait_until(&format!("status says that {pipeline} is broken"), |dev| {
@@ -197,49 +215,71 @@ bake = "1s"
         wait_for_health(dev, pipeline, "down");
         dev.ok(&["restart", pipeline, "-e", "production"]);
         wait_for_health(dev, pipeline, "healthy");
-        dev.wait_until(&format!("the log of {pipeline} shows its restart"), |_| starts() == 2 * TARGETS.len());
+        dev.wait_until(&format!("the log of {pipeline} shows its restart"), |_| {
+            starts() == 2 * TARGETS.len()
+        });
     }
 }
 
 fn wait_for_health(dev: &Dev, pipeline: &str, state: &str) {
-    dev.wait_until(&format!("status says that {pipeline} is {state}"), |dev| health(dev, pipeline) == state);
+    dev.wait_until(&format!("status says that {pipeline} is {state}"), |dev| {
+        health(dev, pipeline) == state
+    });
 }
 
 /// The state of its health in `status`.
 fn health(dev: &Dev, pipeline: &str) -> Value {
     let status: Value = serde_json::from_slice(&dev.swell(&["status", "--json"]).stdout).unwrap();
-    let shown = status["deployments"].as_array().into_iter().flatten().find(|shown| shown["pipeline"] == pipeline);
+    let shown = status["deployments"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .find(|shown| shown["pipeline"] == pipeline);
     shown.map_or(Value::Null, |shown| shown["health"]["state"].clone())
 }
 
 /// The answer of Redis on the first target.
 fn redis(dev: &Dev, pipeline: &str, command: &str) -> Option<String> {
     let target = dev.get("/v1/targets/web-1");
-    let seen = target["observations"].as_array()?.iter().find(|seen| seen["pipeline"] == pipeline)?;
-    let mut stream = TcpStream::connect(format!("127.0.0.1:{}", seen["instances"][0]["ports"]["main"])).ok()?;
+    let seen =
+        target["observations"].as_array()?.iter().find(|seen| seen["pipeline"] == pipeline)?;
+    let mut stream =
+        TcpStream::connect(format!("127.0.0.1:{}", seen["instances"][0]["ports"]["main"])).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
-    stream.write_all(format!("{command}\r\n").as_bytes()).and_then(|()| stream.shutdown(Shutdown::Write)).ok()?;
+    stream
+        .write_all(format!("{command}\r\n").as_bytes())
+        .and_then(|()| stream.shutdown(Shutdown::Write))
+        .ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).ok().map(|_| answer)
 }
 
 fn descendants(parent: i32) -> Vec<i32> {
     let is_child = |process: &i32| {
-        fs::read_to_string(format!("/proc/{process}/status")).is_ok_and(|status| status.contains(&format!("\nPPid:\t{parent}\n")))
+        fs::read_to_string(format!("/proc/{process}/status"))
+            .is_ok_and(|status| status.contains(&format!("\nPPid:\t{parent}\n")))
     };
-    let children = names_in(Path::new("/proc")).into_iter().filter_map(|name| name.parse().ok()).filter(is_child);
+    let children = names_in(Path::new("/proc"))
+        .into_iter()
+        .filter_map(|name| name.parse().ok())
+        .filter(is_child);
     children.flat_map(|child| descendants(child).into_iter().chain([child])).collect()
 }
 
 fn names_in(folder: &Path) -> Vec<String> {
-    fs::read_dir(folder).unwrap().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+    fs::read_dir(folder)
+        .unwrap()
+        .flatten()
+        .map(|entry| entry.file_name().to_string_lossy().into_owned())
+        .collect()
 }
 
 /// Content outlasts its lease only if state names it: the sweep takes the rest.
 async fn assert_no_content_is_named(server: &Path) {
     let node = Node::start(Options::new(server, 1)).await.unwrap();
     let content = Embedded::open(server.join("content"), EmbeddedOptions::default()).await.unwrap();
-    let stored: Vec<_> = content.list(None, 10_000).await.unwrap().into_iter().map(|object| object.digest).collect();
+    let stored: Vec<_> =
+        content.list(None, 10_000).await.unwrap().into_iter().map(|object| object.digest).collect();
     assert!(node.view().applied() > 0 && !stored.is_empty(), "this is not the server's folder");
     assert_eq!(unnamed_content(&node.view(), stored.clone()).unwrap(), stored);
     node.shutdown().await.unwrap();
@@ -256,20 +296,41 @@ fn five_services_live_from_their_creation_to_their_removal_and_leave_only_their_
     std::thread::scope(|scope| KINDS.iter().for_each(|kind| drop(scope.spawn(|| kind.live(&dev)))));
     dev.ok(&["env", "rm", "production"]);
 
-    for list in ["pipelines", "repositories", "environments", "deployments", "builds", "rollouts", "releases", "artifacts"] {
+    for list in [
+        "pipelines",
+        "repositories",
+        "environments",
+        "deployments",
+        "builds",
+        "rollouts",
+        "releases",
+        "artifacts",
+    ] {
         assert_eq!(dev.get(&format!("/v1/{list}"))["items"], json!([]), "{list}");
     }
     let caches = names_in(&dev.data().join("server/repositories"));
     assert!(!caches.iter().any(|name| name.ends_with(".git")), "{caches:?}");
     for target in TARGETS {
-        let (agent, data) = (dev.data().join("agents").join(target), dev.data().join("services").join(target));
-        assert_eq!([names_in(&agent.join("pipelines")), names_in(&agent.join("current"))].concat(), Vec::<String>::new());
+        let (agent, data) =
+            (dev.data().join("agents").join(target), dev.data().join("services").join(target));
+        assert_eq!(
+            [names_in(&agent.join("pipelines")), names_in(&agent.join("current"))].concat(),
+            Vec::<String>::new()
+        );
         assert!(shims(&dev, target).is_empty());
         let kept = names_in(&data);
-        assert!(data.join("new-redis/db/dump.rdb").exists() && kept.iter().all(|name| name.ends_with("redis")), "{kept:?}");
+        assert!(
+            data.join("new-redis/db/dump.rdb").exists()
+                && kept.iter().all(|name| name.ends_with("redis")),
+            "{kept:?}"
+        );
     }
-    dev.wait_until("the runner has no attempt left", |dev| names_in(&dev.data().join("server/runner/attempts")).is_empty());
+    dev.wait_until("the runner has no attempt left", |dev| {
+        names_in(&dev.data().join("server/runner/attempts")).is_empty()
+    });
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());
-    tokio::runtime::Runtime::new().unwrap().block_on(assert_no_content_is_named(&dev.data().join("server")));
+    tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(assert_no_content_is_named(&dev.data().join("server")));
 }

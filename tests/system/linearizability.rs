@@ -1,9 +1,11 @@
-//! Decides whether what clients saw of a register could have happened one operation at a time, each between its request and its answer
-//! (Herlihy and Wing 1990; the search is Lowe's just-in-time linearization, 2017). Must not know what keeps the register.
+//! Decides whether what clients saw of a register could have happened one operation at a time, each
+//! between its request and its answer (Herlihy and Wing 1990; the search is Lowe's just-in-time
+//! linearization, 2017). Must not know what keeps the register.
 
 use std::collections::BTreeSet;
 
-/// A register begins as 0, and no value is written twice. A refused change is left out: nobody may ever read its value.
+/// A register begins as 0, and no value is written twice. A refused change is left out: nobody may
+/// ever read its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     Read(u64),
@@ -16,7 +18,8 @@ pub enum Access {
 pub struct Operation {
     pub access: Access,
     pub began: u64,
-    /// None if the client never learned the outcome: it may take effect at any later time, or never.
+    /// None if the client never learned the outcome: it may take effect at any later time, or
+    /// never.
     pub ended: Option<u64>,
 }
 
@@ -36,8 +39,10 @@ impl Access {
 
 /// The error shows the first answer that no order explains, with the operations around it.
 pub fn check(history: &[Operation]) -> Result<(), String> {
-    // A change without an answer whose value nobody found explains nothing, and each would double the search.
-    let found: BTreeSet<u64> = history.iter().filter_map(|operation| operation.access.found()).collect();
+    // A change without an answer whose value nobody found explains nothing, and each would double
+    // the search.
+    let found: BTreeSet<u64> =
+        history.iter().filter_map(|operation| operation.access.found()).collect();
     let mut moments = BTreeSet::new();
     for (number, operation) in history.iter().enumerate() {
         if operation.ended.is_some() || found.contains(&operation.access.left()) {
@@ -55,15 +60,28 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
         let mut tried = BTreeSet::new();
         while let Some((value, open)) = possible.pop() {
             if tried.insert((value, open.clone())) && open.contains(&number) {
-                let fitting = open.iter().filter(|next| history[**next].access.found().is_none_or(|found| found == value));
-                possible.extend(fitting.map(|next| (history[*next].access.left(), &open - &BTreeSet::from([*next]))));
+                let fitting = open.iter().filter(|next| {
+                    history[**next].access.found().is_none_or(|found| found == value)
+                });
+                possible.extend(
+                    fitting.map(|next| {
+                        (history[*next].access.left(), &open - &BTreeSet::from([*next]))
+                    }),
+                );
             }
         }
         possible.extend(tried.into_iter().filter(|(_, open)| !open.contains(&number)));
         if possible.is_empty() {
-            let around: String =
-                history.iter().skip(number.saturating_sub(12)).take(18).map(|one| format!("\n{one:?}")).collect();
-            return Err(format!("not linearizable: no order explains {:?} among{around}", history[number]));
+            let around: String = history
+                .iter()
+                .skip(number.saturating_sub(12))
+                .take(18)
+                .map(|one| format!("\n{one:?}"))
+                .collect();
+            return Err(format!(
+                "not linearizable: no order explains {:?} among{around}",
+                history[number]
+            ));
         }
     }
     Ok(())
@@ -75,14 +93,19 @@ mod tests {
     const UNKNOWN: u64 = u64::MAX;
 
     fn checked(history: &[(u64, u64, Access)]) -> Result<(), String> {
-        let operation = |&(began, ended, access)| Operation { access, began, ended: (ended != UNKNOWN).then_some(ended) };
+        let operation = |&(began, ended, access)| Operation {
+            access,
+            began,
+            ended: (ended != UNKNOWN).then_some(ended),
+        };
         check(&history.iter().map(operation).collect::<Vec<_>>())
     }
 
     #[test]
     fn overlapping_and_unanswered_operations_may_take_effect_in_any_order() {
         checked(&[(1, 9, Write(1)), (2, 8, Write(2)), (3, 4, Read(2)), (10, 11, Read(1))]).unwrap();
-        checked(&[(1, UNKNOWN, Write(1)), (2, 3, Write(2)), (4, 5, Read(2)), (6, 7, Swap(1, 3))]).unwrap();
+        checked(&[(1, UNKNOWN, Write(1)), (2, 3, Write(2)), (4, 5, Read(2)), (6, 7, Swap(1, 3))])
+            .unwrap();
         checked(&[(1, UNKNOWN, Swap(0, 1)), (2, 3, Swap(0, 2)), (4, 5, Read(2))]).unwrap();
     }
 
@@ -92,7 +115,10 @@ mod tests {
             ("a lost write", &[(1, 2, Write(1)), (3, 4, Read(0))]),
             ("a stale read", &[(1, 9, Write(1)), (2, 3, Read(1)), (4, 5, Read(0))]),
             ("two leaders", &[(1, 4, Swap(0, 1)), (2, 3, Swap(0, 2))]),
-            ("a write applied twice", &[(1, UNKNOWN, Write(1)), (2, 3, Read(1)), (4, 5, Write(2)), (6, 7, Read(1))]),
+            (
+                "a write applied twice",
+                &[(1, UNKNOWN, Write(1)), (2, 3, Read(1)), (4, 5, Write(2)), (6, 7, Read(1))],
+            ),
             ("a refused write that took effect", &[(1, 2, Read(1))]),
             ("a read from the future", &[(1, 2, Read(1)), (3, UNKNOWN, Write(1))]),
         ];

@@ -1,5 +1,6 @@
-//! The cables between servers: a proxy in front of each peer port that holds back bytes from one server to another while a test says so.
-//! They arrive late when the cable is back, as those of TCP do. Must not know what the bytes mean.
+//! The cables between servers: a proxy in front of each peer port that holds back bytes from one
+//! server to another while a test says so. They arrive late when the cable is back, as those of TCP
+//! do. Must not know what the bytes mean.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,13 +34,18 @@ struct Cables {
 
 impl Links {
     pub fn new() -> Self {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
         Self { cables: Arc::default(), runtime }
     }
 
     /// Leads connections from `front` to the peer port of `server` at `back`.
     pub fn connect(&self, server: u64, front: SocketAddr, back: SocketAddr) {
-        let (listener, cables) = (self.runtime.block_on(TcpListener::bind(front)).unwrap(), Arc::clone(&self.cables));
+        let (listener, cables) =
+            (self.runtime.block_on(TcpListener::bind(front)).unwrap(), Arc::clone(&self.cables));
         self.runtime.spawn(async move {
             loop {
                 let (socket, _) = listener.accept().await.unwrap();
@@ -52,7 +58,8 @@ impl Links {
         self.cables.processes.lock().unwrap().insert(server, pid);
     }
 
-    /// Silences the connections that `from` opens to `to`, as a firewall does. Those that `to` opens work.
+    /// Silences the connections that `from` opens to `to`, as a firewall does. Those that `to`
+    /// opens work.
     pub fn cut_one_way(&self, from: u64, to: u64) {
         self.cables.cut.send_if_modified(|cut| cut.insert((from, to)));
     }
@@ -78,18 +85,34 @@ impl Links {
 }
 
 impl Cables {
-    async fn carry(self: Arc<Self>, mut front: TcpStream, to: u64, back: SocketAddr) -> io::Result<()> {
+    async fn carry(
+        self: Arc<Self>,
+        mut front: TcpStream,
+        to: u64,
+        back: SocketAddr,
+    ) -> io::Result<()> {
         let mut back = TcpStream::connect(back).await?;
         let ports = (front.peer_addr()?.port(), front.local_addr()?.port());
         let processes = self.processes.lock().unwrap().clone();
-        let from = tokio::task::spawn_blocking(move || owner(ports, &processes)).await?.ok_or(io::ErrorKind::NotFound)?;
+        let from = tokio::task::spawn_blocking(move || owner(ports, &processes))
+            .await?
+            .ok_or(io::ErrorKind::NotFound)?;
         front.set_nodelay(true)?;
         back.set_nodelay(true)?;
         let (front, back) = (front.split(), back.split());
-        tokio::try_join!(self.copy((from, to), front.0, back.1), self.copy((from, to), back.0, front.1)).map(drop)
+        tokio::try_join!(
+            self.copy((from, to), front.0, back.1),
+            self.copy((from, to), back.0, front.1)
+        )
+        .map(drop)
     }
 
-    async fn copy(&self, cable: (u64, u64), mut source: ReadHalf<'_>, mut sink: WriteHalf<'_>) -> io::Result<()> {
+    async fn copy(
+        &self,
+        cable: (u64, u64),
+        mut source: ReadHalf<'_>,
+        mut sink: WriteHalf<'_>,
+    ) -> io::Result<()> {
         let (mut buffer, mut cut) = (vec![0; 64 << 10], self.cut.subscribe());
         loop {
             let read = source.read(&mut buffer).await;
@@ -102,15 +125,26 @@ impl Cables {
     }
 }
 
-/// The server that holds the socket from one port to another. All have the same address, so only the kernel knows.
+/// The server that holds the socket from one port to another. All have the same address, so only
+/// the kernel knows.
 fn owner((source, destination): (u16, u16), processes: &BTreeMap<u64, u32>) -> Option<u64> {
     let filter = format!("sport = :{source} and dport = :{destination}");
-    let listed = std::process::Command::new("ss").args(["-4tneH", "state", "established", &filter]).output().unwrap();
+    let listed = std::process::Command::new("ss")
+        .args(["-4tneH", "state", "established", &filter])
+        .output()
+        .unwrap();
     let listed = String::from_utf8(listed.stdout).ok()?;
-    let socket = format!("socket:[{}]", listed.split_whitespace().find_map(|word| word.strip_prefix("ino:"))?);
+    let socket = format!(
+        "socket:[{}]",
+        listed.split_whitespace().find_map(|word| word.strip_prefix("ino:"))?
+    );
     let holds = |pid: u32| {
-        let mut files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        files.any(|file| std::fs::read_link(file.path()).is_ok_and(|target| target.as_os_str() == socket.as_str()))
+        let mut files =
+            std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+        files.any(|file| {
+            std::fs::read_link(file.path())
+                .is_ok_and(|target| target.as_os_str() == socket.as_str())
+        })
     };
     processes.iter().find(|(_, pid)| holds(**pid)).map(|(server, _)| *server)
 }

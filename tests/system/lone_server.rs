@@ -21,7 +21,8 @@ pub struct LoneServer {
 impl LoneServer {
     /// Starts a server whose file says `settings`.
     pub fn start(settings: &str) -> Self {
-        let mut server = Self { folder: tempfile::tempdir().unwrap(), api: free_port(), child: None };
+        let mut server =
+            Self { folder: tempfile::tempdir().unwrap(), api: free_port(), child: None };
         fs::write(server.folder.path().join("server.toml"), settings).unwrap();
         let init = ["cluster", "init", "--config", "/dev/null", "--data", "data"];
         let founded = Command::new(SWELL).args(init).current_dir(&server.folder).output().unwrap();
@@ -42,8 +43,14 @@ impl LoneServer {
             &self.api.to_string(),
             "--data",
         ]);
-        command.arg(self.folder.path().join("data")).current_dir(&self.folder).env_remove("SWELL_LOG").stdin(Stdio::null());
-        self.child = Some(command.stderr(File::create(self.folder.path().join("log")).unwrap()).spawn().unwrap());
+        command
+            .arg(self.folder.path().join("data"))
+            .current_dir(&self.folder)
+            .env_remove("SWELL_LOG")
+            .stdin(Stdio::null());
+        self.child = Some(
+            command.stderr(File::create(self.folder.path().join("log")).unwrap()).spawn().unwrap(),
+        );
         self.wait_for_log("server is ready");
         self.wait_for_log("leadership began");
     }
@@ -66,7 +73,11 @@ impl LoneServer {
         let deadline = Instant::now() + WAIT_MAX;
         while !self.log().contains(words) {
             self.child.take_if(|child| child.try_wait().unwrap().is_some());
-            assert!(self.child.is_some() && Instant::now() < deadline, "no `{words}` in the log:\n{}", self.log());
+            assert!(
+                self.child.is_some() && Instant::now() < deadline,
+                "no `{words}` in the log:\n{}",
+                self.log()
+            );
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -74,7 +85,10 @@ impl LoneServer {
     /// `swell` as an admin, in the server's folder.
     pub fn command(&self) -> Command {
         let mut command = Command::new(SWELL);
-        command.env_clear().env("HOME", self.folder.path()).env("SWELL_ADDR", format!("http://{}", self.api));
+        command
+            .env_clear()
+            .env("HOME", self.folder.path())
+            .env("SWELL_ADDR", format!("http://{}", self.api));
         command.env("SWELL_TOKEN", self.token()).current_dir(&self.folder);
         command
     }

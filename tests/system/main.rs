@@ -1,4 +1,5 @@
-//! The whole system: real `swell` processes, real git, real containers, real ports. A test asserts what a user would notice.
+//! The whole system: real `swell` processes, real git, real containers, real ports. A test asserts
+//! what a user would notice.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,5 @@
-//! Seeded malformed bytes on both ports: in place of a handshake, as a certificate within it, and after it. `SEED` and `ROUNDS` try others.
+//! Seeded malformed bytes on both ports: in place of a handshake, as a certificate within it, and
+//! after it. `SEED` and `ROUNDS` try others.
 
 use std::{
     io::{self, Write as _},
@@ -18,8 +19,10 @@ use crate::{
 };
 
 /// The preface of HTTP/2, its settings, and `GET /`.
-const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x03\x01\x05\0\0\0\x01\x82\x87\x84";
-const UPGRADE: &[u8] = b"GET /v1/agents/session HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
+const HTTP2: &[u8] =
+    b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x03\x01\x05\0\0\0\x01\x82\x87\x84";
+const UPGRADE: &[u8] =
+    b"GET /v1/agents/session HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
     Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
 /// A binary frame of a WebSocket with `{"Hello": {}}`.
 const FRAME: &[u8] = b"\x82\x88\0\0\0\0\x81\xa5Hello\x80";
@@ -54,7 +57,10 @@ fn finish(mut socket: TcpStream, bytes: &[u8]) {
     socket.write_all(bytes).ok();
     socket.shutdown(Shutdown::Write).ok();
     let ended = io::copy(&mut socket, &mut io::sink());
-    assert!(!ended.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock), "the server keeps the connection");
+    assert!(
+        !ended.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock),
+        "the server keeps the connection"
+    );
 }
 
 fn client(tls: &ClientConfig, protocol: &str) -> ClientConnection {
@@ -93,17 +99,28 @@ fn assert_served(connection: &mut (impl io::Read + io::Write)) {
 
 #[test]
 fn malformed_bytes_end_only_their_own_connection() {
-    let setting = |variable: &str, default: u64| std::env::var(variable).map_or(default, |text| text.parse().unwrap());
+    let setting = |variable: &str, default: u64| {
+        std::env::var(variable).map_or(default, |text| text.parse().unwrap())
+    };
     let random = &mut Rng::with_seed(setting("SEED", 1));
     let servers = Servers::start(Setup { servers: 2, ..Setup::default() });
     let (api, peer, own) = (servers.at(1).api, servers.peer(1), server_identity(&servers, 1));
-    let token: JoinToken = servers.join_token(&["--role=agent", "--uses=99999", "--zone=*", "--label=role=*"]).parse().unwrap();
+    let token: JoinToken = servers
+        .join_token(&["--role=agent", "--uses=99999", "--zone=*", "--label=role=*"])
+        .parse()
+        .unwrap();
     let agent = join(&token, "fuzzer").client_config();
     let authority = own.first_authority().unwrap().unwrap();
-    let server = ServerIdentity::certify_offline(&servers.data("fuzzer"), &authority, own.seal_key, 9, own.generation)
-        .unwrap()
-        .peer_configs()
-        .1;
+    let server = ServerIdentity::certify_offline(
+        &servers.data("fuzzer"),
+        &authority,
+        own.seal_key,
+        9,
+        own.generation,
+    )
+    .unwrap()
+    .peer_configs()
+    .1;
     let mut bystander = rustls::StreamOwned::new(client(&agent, "http/1.1"), connect(api));
     let mut hello = Vec::new();
     client(&agent, "h2").write_tls(&mut hello).unwrap();
@@ -112,7 +129,13 @@ fn malformed_bytes_end_only_their_own_connection() {
         for (port, tls) in [(api, &agent), (peer, &server)] {
             finish(connect(port), &mutated(random, &hello));
             finish(connect(port), &mutated(random, UPGRADE));
-            ask(with_mutated_certificate(random, tls), port, Method::GET, "/v1/whoami", |request| request);
+            ask(
+                with_mutated_certificate(random, tls),
+                port,
+                Method::GET,
+                "/v1/whoami",
+                |request| request,
+            );
             send(port, client(tls, "h2"), HTTP2, &mutated(random, &hello));
             send(port, client(tls, "h2"), &mutated(random, HTTP2), &[]);
         }
@@ -120,13 +143,20 @@ fn malformed_bytes_end_only_their_own_connection() {
         send(api, client(&agent, "http/1.1"), &[UPGRADE, &mutated(random, FRAME)].concat(), &[]);
         send(peer, client(&server, "swell-consensus"), &mutated(random, HTTP2), &[]);
         send(peer, client(&server, "swell-mesh"), &mutated(random, MESSAGE), &[]);
-        let method = random.choice(["/raft/vote", "/raft/append", "/raft/forward", "/raft/snapshot"]).unwrap();
-        let answer = ask(server.clone(), peer, Method::POST, method, |request| request.body(mutated(random, MESSAGE)));
+        let method = random
+            .choice(["/raft/vote", "/raft/append", "/raft/forward", "/raft/snapshot"])
+            .unwrap();
+        let answer = ask(server.clone(), peer, Method::POST, method, |request| {
+            request.body(mutated(random, MESSAGE))
+        });
         // The message itself opens a replication, whose entries are the malformed bytes then.
         assert!(answer.starts_with("400") || method == "/raft/append", "{method}: {answer}");
         let joiner = MachineKey::in_memory().unwrap().client_config(token.authority).unwrap();
         let answer = ask(joiner, api, Method::POST, "/v1/join", |request| {
-            request.bearer_auth(&token.secret).header("content-type", "application/json").body(mutated(random, APPLICANT))
+            request
+                .bearer_auth(&token.secret)
+                .header("content-type", "application/json")
+                .body(mutated(random, APPLICANT))
         });
         assert!(!answer.starts_with("500"), "{answer}");
     }

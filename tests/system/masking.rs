@@ -1,4 +1,5 @@
-//! A build and a service print their secrets in every way, and nobody finds them: in no answer and in no file.
+//! A build and a service print their secrets in every way, and nobody finds them: in no answer and
+//! in no file.
 
 use std::{fs, path::Path, process::Command};
 
@@ -30,7 +31,8 @@ sed 's/^/lines: /' lines
 echo "stays: $(cat short) a713f1f09aa98b76fb2a883e896f113d27f6c9bb 123e4567-e89b-12d3-a456-426614174000 Z"
 "#;
 
-/// The report holds the secret in hex with spaces, since the files of the workspace are searched too.
+/// The report holds the secret in hex with spaces, since the files of the workspace are searched
+/// too.
 const FILE: &str = r#"
 [test]
 secrets = ["token", "lines", "short", "empty"]
@@ -54,9 +56,13 @@ strategy = "rolling"
 
 /// Parts of the secrets and of their encodings, taken from the script's real output.
 fn needles(folder: &Path) -> Vec<String> {
-    let printed = text(&Command::new("bash").args(["-c", LEAK, "leak"]).arg(folder).output().unwrap().stdout);
-    let encoded = printed.lines().filter_map(|line| line.strip_prefix("base64: ").or(line.strip_prefix("hex: ")));
-    let needles: Vec<String> = encoded.map(|form| &form[4..28]).chain(CORES).map(str::to_owned).collect();
+    let printed =
+        text(&Command::new("bash").args(["-c", LEAK, "leak"]).arg(folder).output().unwrap().stdout);
+    let encoded = printed
+        .lines()
+        .filter_map(|line| line.strip_prefix("base64: ").or(line.strip_prefix("hex: ")));
+    let needles: Vec<String> =
+        encoded.map(|form| &form[4..28]).chain(CORES).map(str::to_owned).collect();
     assert_eq!(needles.len(), 8, "{printed}");
     needles
 }
@@ -64,7 +70,9 @@ fn needles(folder: &Path) -> Vec<String> {
 #[track_caller]
 fn assert_masked(said: &str, needles: &[String]) {
     assert!(!needles.iter().any(|needle| said.contains(needle)), "{said}");
-    for form in ["plain", "base64", "hex", "url", "json", "shell", "xml", "writes", "colors", "lines"] {
+    for form in
+        ["plain", "base64", "hex", "url", "json", "shell", "xml", "writes", "colors", "lines"]
+    {
         assert!(said.contains(&format!("{form}: [masked secret]")), "{form} in {said}");
     }
     assert!(
@@ -75,8 +83,16 @@ fn assert_masked(said: &str, needles: &[String]) {
 
 #[track_caller]
 fn assert_in_no_file(dev: &Dev, needles: &[String]) {
-    let grep =
-        |words: &str| text(&Command::new("grep").args(["-rlsF", "-e", words]).arg(dev.folder.path()).output().unwrap().stdout);
+    let grep = |words: &str| {
+        text(
+            &Command::new("grep")
+                .args(["-rlsF", "-e", words])
+                .arg(dev.folder.path())
+                .output()
+                .unwrap()
+                .stdout,
+        )
+    };
     assert!(grep("[masked secret]").contains("spool"), "the search reaches no spool");
     assert_eq!(grep(&needles.join("\n")), "");
 }
@@ -93,11 +109,24 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     for (name, value) in [("token", TOKEN), ("lines", LINES), ("short", "abc"), ("empty", "")] {
         let path = values.path().join(name);
         fs::write(&path, value).unwrap();
-        dev.ok(&["secret", "set", name, "--file", path.to_str().unwrap(), "--pipeline", "shop", "--builds", "--services"]);
+        dev.ok(&[
+            "secret",
+            "set",
+            name,
+            "--file",
+            path.to_str().unwrap(),
+            "--pipeline",
+            "shop",
+            "--builds",
+            "--services",
+        ]);
     }
-    let (needles, repo) = (needles(values.path()), Repo::of(dev.folder.path(), "shop", &example("hello")));
+    let (needles, repo) =
+        (needles(values.path()), Repo::of(dev.folder.path(), "shop", &example("hello")));
     let file = |last: &str| format!("[build]\ndisk = '64MiB'{}", FILE.replace("GATE", last));
-    repo.write("leak", LEAK).write("swell.toml", &file(&format!("{} || exit 1", gate(&dev)))).commit("leak");
+    repo.write("leak", LEAK)
+        .write("swell.toml", &file(&format!("{} || exit 1", gate(&dev))))
+        .commit("leak");
     repo.push(&dev, "shop");
     let id = dev.newest_build("shop", 0);
 
@@ -118,7 +147,12 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     assert_in_no_file(&dev, &needles);
 
     let stream = values.path().join("stream");
-    let mut follower = dev.command().args(["logs", &id, "--follow"]).stdout(fs::File::create(&stream).unwrap()).spawn().unwrap();
+    let mut follower = dev
+        .command()
+        .args(["logs", &id, "--follow"])
+        .stdout(fs::File::create(&stream).unwrap())
+        .spawn()
+        .unwrap();
     let streamed = || text(&fs::read(&stream).unwrap());
     dev.wait_until("the follower has the last line", |_| streamed().contains("4000 Z"));
     dev.wait_until("the build waits", |dev| !gate_processes(dev).is_empty());
@@ -129,10 +163,22 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     assert_masked(build["attempts"][0]["failure"]["output"].as_str().unwrap(), &needles);
     assert_masked(&dev.ok(&["logs", &id, "--json"]), &needles);
     let folded = dev.ok(&["logs", &id, "--errors", "-C", "1"]);
-    assert!(folded.contains("- 100\n") && folded.contains(": error: planted\n") && !folded.contains("- 50\n"), "{folded}");
-    assert!(folded.contains("lines folded") && folded.contains("tests: 1 passed, 1 failed"), "{folded}");
+    assert!(
+        folded.contains("- 100\n")
+            && folded.contains(": error: planted\n")
+            && !folded.contains("- 50\n"),
+        "{folded}"
+    );
+    assert!(
+        folded.contains("lines folded") && folded.contains("tests: 1 passed, 1 failed"),
+        "{folded}"
+    );
     let tests = dev.ok(&["tests", &id]);
-    assert!(tests.contains("failed login\n  | [masked secret]\n") && tests.contains("1 passed, 1 failed, 0 skipped"), "{tests}");
+    assert!(
+        tests.contains("failed login\n  | [masked secret]\n")
+            && tests.contains("1 passed, 1 failed, 0 skipped"),
+        "{tests}"
+    );
     assert_eq!(build["attempts"][0]["tests"]["failed"], 1);
 
     repo.write("swell.toml", &file("true")).commit("pass");
@@ -142,13 +188,20 @@ fn printed_secret_is_masked_in_every_answer_and_is_in_no_file() {
     assert_masked(&once_printed(&["logs", "shop"]), &needles);
 
     // A backup is encrypted, so it is searched as the folder that it restores.
-    let [key, backup, restored] = ["key", "backup", "restored"].map(|name| dev.folder.path().join(name).display().to_string());
+    let [key, backup, restored] = ["key", "backup", "restored"]
+        .map(|name| dev.folder.path().join(name).display().to_string());
     dev.ok(&["backup", "keygen", &key]);
     dev.ok(&["backup", "create", &backup, "--to", &format!("{key}.pub")]);
     dev.ok(&["backup", "restore", &backup, "--yes", "--key", &key, "--data", &restored]);
     unpack_databases(Path::new(&restored));
     let events = dev.get("/v1/events?limit=500").to_string();
-    let answers = [dev.ok(&["audit", "export"]), dev.ok(&["why", &id, "--json"]), events, build.to_string(), tests];
+    let answers = [
+        dev.ok(&["audit", "export"]),
+        dev.ok(&["why", &id, "--json"]),
+        events,
+        build.to_string(),
+        tests,
+    ];
     fs::write(dev.folder.path().join("answers"), answers.concat()).unwrap();
     assert_in_no_file(&dev, &needles);
 }

@@ -1,6 +1,7 @@
 //! Servers join, lead, move, leave and are replaced, and are upgraded one by one under load.
 //!
-//! `OTHER_SWELL=PROGRAM` names the other binary of the rolling upgrade, such as that of the commit before; without it, it is this one.
+//! `OTHER_SWELL=PROGRAM` names the other binary of the rolling upgrade, such as that of the commit
+//! before; without it, it is this one.
 
 use std::{
     ffi::OsStr,
@@ -26,7 +27,11 @@ fn members(servers: &Servers, at: u64) -> Vec<Value> {
 #[track_caller]
 fn wait_for_voters(servers: &Servers, at: u64, ids: &[u64]) {
     servers.wait_until(&format!("{ids:?} are the members, and healthy"), |_| {
-        let voter = |member: &Value| member["id"].as_u64().filter(|_| member["healthy"] == true && member["state"] == "voter");
+        let voter = |member: &Value| {
+            member["id"]
+                .as_u64()
+                .filter(|_| member["healthy"] == true && member["state"] == "voter")
+        };
         members(servers, at).iter().map(voter).eq(ids.iter().copied().map(Some))
     });
 }
@@ -49,10 +54,20 @@ fn assert_ends_as_removed(servers: &Servers, server: u64) {
     assert_says(&servers.log(server), &["was removed from its cluster"]);
 }
 
-/// The command of `server` with another program, and without the arguments that begin with `dropped`.
-fn changed(servers: &Servers, server: u64, program: impl AsRef<OsStr>, dropped: Option<&str>) -> Command {
+/// The command of `server` with another program, and without the arguments that begin with
+/// `dropped`.
+fn changed(
+    servers: &Servers,
+    server: u64,
+    program: impl AsRef<OsStr>,
+    dropped: Option<&str>,
+) -> Command {
     let (usual, mut command) = (servers.server_command(server), Command::new(program));
-    command.args(usual.get_args().filter(|word| dropped.is_none_or(|dropped| !word.to_string_lossy().starts_with(dropped))));
+    command.args(
+        usual.get_args().filter(|word| {
+            dropped.is_none_or(|dropped| !word.to_string_lossy().starts_with(dropped))
+        }),
+    );
     command.envs(usual.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command
 }
@@ -60,7 +75,10 @@ fn changed(servers: &Servers, server: u64, program: impl AsRef<OsStr>, dropped: 
 #[test]
 fn cluster_grows_through_crashes_and_follows_a_server_that_moves() {
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
-    assert_refuses(&mut servers.server_command(2), &["belongs to no cluster", "--join", "swell cluster init"]);
+    assert_refuses(
+        &mut servers.server_command(2),
+        &["belongs to no cluster", "--join", "swell cluster init"],
+    );
     assert_says(&servers.at(1).fails(&["cluster", "leave", "--force"], 7), &["only voter"]);
 
     let mut init = servers.command(9, &["cluster", "init"]);
@@ -70,7 +88,8 @@ fn cluster_grows_through_crashes_and_follows_a_server_that_moves() {
     assert!(init.output().unwrap().status.success());
     assert_refuses(&mut init, &["belongs to a cluster already"]);
 
-    // The joiner dies with its identity and no log. The leader dies when Raft has a voter that state takes for a learner.
+    // The joiner dies with its identity and no log. The leader dies when Raft has a voter that
+    // state takes for a learner.
     let mut join = servers.server_command(2);
     join.args(["--join", &servers.join_token(&["--role", "server"])]);
     servers.inject(2, "member::joined", 1);
@@ -86,18 +105,28 @@ fn cluster_grows_through_crashes_and_follows_a_server_that_moves() {
     servers.kill(2);
     servers.kill(1);
     servers.restart(1);
-    servers.wait_until("it answers without a leader", |_| servers.at(1).try_get("/v1/cluster").is_some());
-    assert_says(&servers.at(1).fails(&["cluster", "status"], 9), &["does not answer", "1 of 2 voters", "swell cluster recover"]);
+    servers.wait_until("it answers without a leader", |_| {
+        servers.at(1).try_get("/v1/cluster").is_some()
+    });
+    assert_says(
+        &servers.at(1).fails(&["cluster", "status"], 9),
+        &["does not answer", "1 of 2 voters", "swell cluster recover"],
+    );
 
     // Its new address cannot be agreed on without it.
-    let (mut moved, address) = (changed(&servers, 2, SWELL, Some("--peer-")), servers.peer(8).to_string());
+    let (mut moved, address) =
+        (changed(&servers, 2, SWELL, Some("--peer-")), servers.peer(8).to_string());
     moved.args(["--peer-listen", &address]);
     servers.spawn(2, moved);
-    servers.wait_until("the address is recorded", |_| members(&servers, 1)[1]["peer_address"] == address);
+    servers.wait_until("the address is recorded", |_| {
+        members(&servers, 1)[1]["peer_address"] == address
+    });
     let mut third = servers.at(servers.add_server());
     wait_for_voters(&servers, 3, &[1, 2, 3]);
     third.admin_token_file = servers.data(3).join("tokens/admin");
-    third.wait_until("it has an admin's token of its own", |third| third.try_get("/v1/tokens").is_some());
+    third.wait_until("it has an admin's token of its own", |third| {
+        third.try_get("/v1/tokens").is_some()
+    });
 }
 
 #[test]
@@ -109,7 +138,10 @@ fn servers_are_replaced_and_leave_but_never_at_the_cost_of_the_majority() {
     servers.wait_until("it has led", |_| servers.log(2).contains("leadership began"));
 
     servers.kill(3);
-    assert_says(&first.fails(&["cluster", "remove", "2"], 7), &["no majority", "server 3", "--force"]);
+    assert_says(
+        &first.fails(&["cluster", "remove", "2"], 7),
+        &["no majority", "server 3", "--force"],
+    );
     assert_says(&first.fails(&["cluster", "leave"], 7), &["no majority"]);
     assert_says(&first.fails(&["cluster", "transfer-leader", "3"], 7), &["cannot lead"]);
     assert_says(&first.fails(&["doctor"], 1), &["server 3 (server-3) does not answer"]);
@@ -125,8 +157,13 @@ fn servers_are_replaced_and_leave_but_never_at_the_cost_of_the_majority() {
     wait_for_voters(&servers, 1, &[1, 2, 4]);
 
     servers.inject(3, "survey::other_chain", 1);
-    first.wait_until("the alarm is raised", |first| first.get("/metrics").to_string().contains("swell_servers_diverged 1"));
-    assert_says(&members(&servers, 1)[2].to_string(), &["has other events", "swell cluster remove 4"]);
+    first.wait_until("the alarm is raised", |first| {
+        first.get("/metrics").to_string().contains("swell_servers_diverged 1")
+    });
+    assert_says(
+        &members(&servers, 1)[2].to_string(),
+        &["has other events", "swell cluster remove 4"],
+    );
     assert!(servers.stop(3).success());
     first.ok(&["cluster", "remove", "4"]);
     servers.restart(3);
@@ -147,7 +184,8 @@ fn server_is_not_removed_while_all_others_still_fetch_events() {
     let first = servers.at(1);
     wait_for_voters(&servers, 1, &[1, 2]);
     servers.inject(2, "survey::fetching_events", 1);
-    let (status, answer) = first.request(Method::DELETE, "/v1/cluster/servers/1", |request| request).unwrap();
+    let (status, answer) =
+        first.request(Method::DELETE, "/v1/cluster/servers/1", |request| request).unwrap();
     assert_eq!(status, 503, "{answer}");
     assert_says(&answer.to_string(), &["only copy of earlier events", "--force"]);
     servers.inject(2, "survey::fetching_events", 0);
@@ -164,8 +202,15 @@ fn leader_with_a_nearly_full_disk_steps_aside_and_returns() {
     let full = servers.leader();
     let (other, data) = (servers.others(full)[0], servers.data(full));
     let length = swell_system::disk_space::of(&data).unwrap().free - (8 << 20);
-    nix::fcntl::posix_fallocate(std::fs::File::create(data.join("filler")).unwrap(), 0, length as i64).unwrap();
-    servers.wait_until("it waits for space", |_| servers.log(full).contains("disk is full, stepping aside"));
+    nix::fcntl::posix_fallocate(
+        std::fs::File::create(data.join("filler")).unwrap(),
+        0,
+        length as i64,
+    )
+    .unwrap();
+    servers.wait_until("it waits for space", |_| {
+        servers.log(full).contains("disk is full, stepping aside")
+    });
     servers.at(other).ok(&["repo", "create", "meanwhile"]);
     assert_says(&json!(members(&servers, other)).to_string(), &["its disk is full"]);
     servers.free_disk(full);
@@ -173,13 +218,18 @@ fn leader_with_a_nearly_full_disk_steps_aside_and_returns() {
     servers.assert_converged();
 }
 
-/// Writes to the server that `in_use` names until `done` is closed, each request once. Returns their number.
+/// Writes to the server that `in_use` names until `done` is closed, each request once. Returns
+/// their number.
 fn write_until(servers: &Servers, in_use: &Mutex<u64>, done: &mpsc::Receiver<()>) -> usize {
     let mut written = 0;
-    while done.recv_timeout(std::time::Duration::from_millis(20)) == Err(mpsc::RecvTimeoutError::Timeout) {
+    while done.recv_timeout(std::time::Duration::from_millis(20))
+        == Err(mpsc::RecvTimeoutError::Timeout)
+    {
         let (server, body) = (in_use.lock().unwrap(), json!({ "name": format!("load-{written}") }));
-        let (status, answer) =
-            servers.at(*server).request(Method::POST, "/v1/repositories", |request| request.json(&body)).unwrap();
+        let (status, answer) = servers
+            .at(*server)
+            .request(Method::POST, "/v1/repositories", |request| request.json(&body))
+            .unwrap();
         assert_eq!(status, 201, "{answer}");
         written += 1;
     }
@@ -198,7 +248,8 @@ fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
     pusher.push(&first, 1, Version::Good);
     pusher.assert_right_ending(&first, &[first.gateway]);
     let users = Traffic::start(first.gateway, &host("shop"), 1);
-    let level = (first.get("/v1/cluster/servers")["feature_level"].as_u64().unwrap() + 1).to_string();
+    let level =
+        (first.get("/v1/cluster/servers")["feature_level"].as_u64().unwrap() + 1).to_string();
     let in_use = &Mutex::new(1);
     let written = std::thread::scope(|scope| {
         let (writing, done) = mpsc::channel();
@@ -206,7 +257,10 @@ fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
         for (program, further_levels) in [(other, 0), (SWELL.into(), 1)] {
             pusher.push(&first, 2 + further_levels as u64, Version::Good);
             for server in 1..=3_u64 {
-                assert_says(&first.fails(&["cluster", "raise-feature-level", &level], 7), &["supports feature level"]);
+                assert_says(
+                    &first.fails(&["cluster", "raise-feature-level", &level], 7),
+                    &["supports feature level"],
+                );
                 *in_use.lock().unwrap() = server % 3 + 1;
                 assert!(servers.stop(server).success());
                 servers.inject(server, "member::further_levels", further_levels);
@@ -223,10 +277,16 @@ fn rolling_upgrade_and_back_fails_nothing_until_the_feature_level_is_raised() {
     pusher.assert_nothing_repeated(&first);
     assert!((1..=3_u64).any(|server| servers.log(server).contains("handed leadership over")));
 
-    first.wait_until("raising is advised", |first| first.get("/v1/cluster/servers").to_string().contains("raise-feature-level"));
+    first.wait_until("raising is advised", |first| {
+        first.get("/v1/cluster/servers").to_string().contains("raise-feature-level")
+    });
     first.ok(&["cluster", "raise-feature-level", &level]);
     servers.assert_converged();
-    assert!(written > 0 && (0..written).all(|number| first.try_get(&format!("/v1/repositories/load-{number}")).is_some()));
+    assert!(
+        written > 0
+            && (0..written)
+                .all(|number| first.try_get(&format!("/v1/repositories/load-{number}")).is_some())
+    );
     let token = servers.join_token(&["--role", "server"]);
     assert_refuses(servers.server_command(4).args(["--join", &token]), &["supports feature level"]);
     servers.stop(3);
@@ -255,7 +315,8 @@ fn rolling_upgrade_to_the_next_protocol_version_keeps_the_fleet_working() {
         }
     };
 
-    // One release is under way during the upgrade. The next ones need the older runner, agents and gateway on newer servers.
+    // One release is under way during the upgrade. The next ones need the older runner, agents and
+    // gateway on newer servers.
     pusher.push(&first, 2, Version::Good);
     upgrade(1);
     pusher.assert_right_ending(&first, &[first.gateway]);
@@ -267,7 +328,8 @@ fn rolling_upgrade_to_the_next_protocol_version_keeps_the_fleet_working() {
     let is_refused = |machine: &&str| servers.log(*machine).contains("of the session protocol");
     assert!(!machines.iter().any(is_refused));
 
-    // Machines that are two versions behind are refused and say why, but their users notice nothing.
+    // Machines that are two versions behind are refused and say why, but their users notice
+    // nothing.
     upgrade(2);
     servers.wait_until("every machine is refused", |_| machines.iter().all(is_refused));
     let so_far = users.so_far().requests();
@@ -282,7 +344,9 @@ fn server_without_a_majority_is_not_ready_until_it_has_one_again() {
     let last = servers.leader();
     let (client, others) = (servers.at(last), servers.others(last));
     others.iter().for_each(|server| servers.kill(*server));
-    client.wait_until("it is not ready", |client| client.request(Method::GET, "/readyz", |request| request).unwrap().0 == 503);
+    client.wait_until("it is not ready", |client| {
+        client.request(Method::GET, "/readyz", |request| request).unwrap().0 == 503
+    });
     assert_says(&client.get("/metrics").to_string(), &["swell_leader_known 0"]);
     servers.restart(others[0]);
     servers.wait_ready(last);
@@ -294,7 +358,9 @@ fn repeated_transfer_of_leadership_transfers_once() {
     wait_for_voters(&servers, 1, &[1, 2, 3]);
     let client = servers.at(1);
     let transfer = || {
-        let repeatable = |request: reqwest::RequestBuilder| request.header("idempotency-key", "transfer-once").json(&json!({}));
+        let repeatable = |request: reqwest::RequestBuilder| {
+            request.header("idempotency-key", "transfer-once").json(&json!({}))
+        };
         client.request(Method::POST, "/v1/cluster/leader", repeatable).unwrap()
     };
     let first = transfer();

@@ -1,4 +1,5 @@
-//! Machines in network namespaces of their own, joined by a router. The namespaces have no names, and end with their last processes.
+//! Machines in network namespaces of their own, joined by a router. The namespaces have no names,
+//! and end with their last processes.
 
 use std::{
     fs::{self, File},
@@ -13,7 +14,8 @@ use nix::sched::{CloneFlags, setns, unshare};
 /// The address of the namespace that [`enter`] makes.
 pub const ROUTER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
-/// Moves this thread, and everything that it starts from now on, into a new namespace that routes between all machines.
+/// Moves this thread, and everything that it starts from now on, into a new namespace that routes
+/// between all machines.
 pub fn enter() {
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
     fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
@@ -29,12 +31,22 @@ pub struct Machine {
 impl Machine {
     /// Call it on the thread that called [`enter`].
     pub fn new(number: u8) -> Self {
-        let made = std::thread::spawn(|| unshare(CloneFlags::CLONE_NEWNET).map(|()| File::open("/proc/thread-self/ns/net")));
-        let machine = Self { address: Ipv4Addr::new(10, 77, 1, number), namespace: made.join().unwrap().unwrap().unwrap() };
-        let (address, namespace) =
-            (machine.address, format!("/proc/{}/fd/{}", std::process::id(), machine.namespace.as_raw_fd()));
+        let made = std::thread::spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNET).map(|()| File::open("/proc/thread-self/ns/net"))
+        });
+        let machine = Self {
+            address: Ipv4Addr::new(10, 77, 1, number),
+            namespace: made.join().unwrap().unwrap().unwrap(),
+        };
+        let (address, namespace) = (
+            machine.address,
+            format!("/proc/{}/fd/{}", std::process::id(), machine.namespace.as_raw_fd()),
+        );
         let link = format!("link add name to{number} type veth peer name eth0 netns {namespace}");
-        ip(&mut Command::new("ip"), &format!("{link}\nlink set to{number} up\nroute add {address}/32 dev to{number}"));
+        ip(
+            &mut Command::new("ip"),
+            &format!("{link}\nlink set to{number} up\nroute add {address}/32 dev to{number}"),
+        );
         machine.ip(&format!("link set lo up\naddress add {address}/32 dev eth0\nlink set eth0 up"));
         machine.ip(&format!("route add default via {ROUTER} dev eth0 onlink"));
         machine

@@ -1,4 +1,5 @@
-//! A runner that takes only one build, without a virtual machine. `xtask/vm/fresh.sh` checks the example hook with one.
+//! A runner that takes only one build, without a virtual machine. `xtask/vm/fresh.sh` checks the
+//! example hook with one.
 
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
@@ -22,12 +23,18 @@ fn runner_with_once_builds_one_of_two_builds_exits_and_is_refused_afterward() {
     fs::write(&hook, "#!/bin/sh\necho $* >> $0.calls\n").unwrap();
     fs::set_permissions(&hook, fs::Permissions::from_mode(0o700)).unwrap();
     let calls = || fs::read_to_string(hook.with_extension("calls")).unwrap_or_default();
-    servers.add_machine("host", &["runner", "--launcher", "--cpu=4", "--scale-hook", hook.to_str().unwrap()], &[], None);
+    servers.add_machine(
+        "host",
+        &["runner", "--launcher", "--cpu=4", "--scale-hook", hook.to_str().unwrap()],
+        &[],
+        None,
+    );
     client.wait_until("the launcher asks for two machines", |_| calls().ends_with("grow 2\n"));
 
     let token = servers.join_token(&["--role", "runner"]);
     let start = |name: &str, flags: &[&str]| {
-        let mut runner = servers.command(name, &["runner", "--config=/dev/null", "--cpu=4", "--join", &token]);
+        let mut runner =
+            servers.command(name, &["runner", "--config=/dev/null", "--cpu=4", "--join", &token]);
         runner.args(flags);
         servers.spawn(name, runner);
     };

@@ -1,4 +1,5 @@
-//! Without a server the fleet goes on; afterwards everything converges to the present, not to the past.
+//! Without a server the fleet goes on; afterwards everything converges to the present, not to the
+//! past.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ fn the_fleet_serves_and_mends_itself_without_a_server() {
 
     // The server is stopped, not killed: `swell dev` would start it again, so it is held still.
     let server = dev.role("server", "").unwrap();
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(server), nix::sys::signal::Signal::SIGSTOP).unwrap();
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(server), nix::sys::signal::Signal::SIGSTOP)
+        .unwrap();
     let traffic = Traffic::start(dev.gateway, HOST, 2);
     let before = instances_below(&dev, &dev.data());
     assert_eq!(before.len(), 3, "an instance on each target: {before:?}");
@@ -33,9 +35,15 @@ fn the_fleet_serves_and_mends_itself_without_a_server() {
     });
     std::thread::sleep(Duration::from_secs(1));
     let met = traffic.stop();
-    assert!(met.failures.is_empty(), "users noticed: {:?} of {}", met.failures.first(), met.requests());
+    assert!(
+        met.failures.is_empty(),
+        "users noticed: {:?} of {}",
+        met.failures.first(),
+        met.requests()
+    );
 
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(server), nix::sys::signal::Signal::SIGCONT).unwrap();
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(server), nix::sys::signal::Signal::SIGCONT)
+        .unwrap();
     repo.write("VERSION", "2\n").commit("after the outage");
     repo.push(&dev, "hello");
     assert_eq!(dev.ended_rollout("hello", 1)["state"], "deployed");
@@ -57,7 +65,9 @@ fn an_agent_that_was_away_converges_to_the_present() {
     let agent = dev.role("agent", "web-3").unwrap();
     let hold = |signal| nix::sys::signal::kill(nix::unistd::Pid::from_raw(agent), signal).unwrap();
     hold(nix::sys::signal::Signal::SIGSTOP);
-    dev.wait_until("the agent counts as gone", |dev| dev.get("/v1/targets/web-3")["state"] != "connected");
+    dev.wait_until("the agent counts as gone", |dev| {
+        dev.get("/v1/targets/web-3")["state"] != "connected"
+    });
     for (version, before) in [("2\n", 1), ("3\n", 2)] {
         repo.write("VERSION", version).commit("another version");
         repo.push(&dev, "hello");

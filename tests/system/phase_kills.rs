@@ -1,6 +1,8 @@
-//! kill -9 of runner, shim and server in each phase of a build: it is finished once, and its log has each line once.
+//! kill -9 of runner, shim and server in each phase of a build: it is finished once, and its log
+//! has each line once.
 //!
-//! `SEED=N SEEDS=50 cargo nextest run --workspace --all-features -P full -E 'test(/^phase_kills/)'` runs 50 builds from seed N on.
+//! `SEED=N SEEDS=50 cargo nextest run --workspace --all-features -P full -E 'test(/^phase_kills/)'`
+//! runs 50 builds from seed N on.
 
 use std::{fs, process::Command, time::Duration};
 
@@ -14,7 +16,8 @@ use crate::{
 const RUNNER: &str = "runner-1";
 const SCRIPTED: [&str; 3] = ["build", "test", "package"];
 
-/// Each victim in each phase in which it exists. The first five, the default, have every phase and every victim.
+/// Each victim in each phase in which it exists. The first five, the default, have every phase and
+/// every victim.
 #[rustfmt::skip]
 const CASES: [(&str, Victim); 13] = [
     ("checkout", Victim::Runner), ("build", Victim::Server), ("test", Victim::Shim), ("package", Victim::Runner),
@@ -23,17 +26,23 @@ const CASES: [(&str, Victim); 13] = [
     ("upload", Victim::Runner),
 ];
 
-/// Each phase prints 2,000 lines in pieces and waits at its gate. Run twice in one workspace, it would fail.
+/// Each phase prints 2,000 lines in pieces and waits at its gate. Run twice in one workspace, it
+/// would fail.
 fn file(client: &Client) -> String {
     let section = |phase| {
-        let print = format!("for i in $(seq 10 29); do seq -f '{phase} line %g' ${{i}}00 ${{i}}99; sleep 0.01; done");
+        let print = format!(
+            "for i in $(seq 10 29); do seq -f '{phase} line %g' ${{i}}00 ${{i}}99; sleep 0.01; done"
+        );
         let wait = format!("PHASE={phase} {} || true", gate(client));
-        format!("[{phase}]\nrun = '''\nmkdir $OUT/{phase}\nexec 2>/dev/null\n{print} &\n{wait}\nwait\ncp seed $OUT\n'''\n")
+        format!(
+            "[{phase}]\nrun = '''\nmkdir $OUT/{phase}\nexec 2>/dev/null\n{print} &\n{wait}\nwait\ncp seed $OUT\n'''\n"
+        )
     };
     SCRIPTED.map(section).concat()
 }
 
-/// Opens the gates of other phases until the build stands at that of `phase`, and returns its process.
+/// Opens the gates of other phases until the build stands at that of `phase`, and returns its
+/// process.
 fn advance_to(client: &Client, phase: &str) -> i32 {
     let mut found = None;
     client.wait_until(&format!("the build stands in {phase}"), |client| {
@@ -49,10 +58,18 @@ fn advance_to(client: &Client, phase: &str) -> i32 {
     found.unwrap()
 }
 
-/// Lets build `id` reach `phase` and keeps it there. Returns the process of its gate, if it has one.
+/// Lets build `id` reach `phase` and keeps it there. Returns the process of its gate, if it has
+/// one.
 fn hold_in(servers: &Servers, id: &str, phase: &str) -> Option<i32> {
     let (client, attempt) = (servers.at(1), servers.data(RUNNER).join(format!("attempts/{id}-1")));
-    let has_logged = |text: &str| Command::new("grep").args(["-rqs", text]).arg(attempt.join("log")).status().unwrap().success();
+    let has_logged = |text: &str| {
+        Command::new("grep")
+            .args(["-rqs", text])
+            .arg(attempt.join("log"))
+            .status()
+            .unwrap()
+            .success()
+    };
     match phase {
         "checkout" => client.wait_until("the checkout has begun", |_| has_logged("checking out")),
         "upload" => {
@@ -77,12 +94,19 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
     client.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
     let repo = Repo::of(client.folder.path(), "shop", &example("hello"));
     let shims = || client.processes(&["swell shim", &attempts.to_string_lossy()]);
-    let whole: Vec<_> = SCRIPTED.iter().flat_map(|phase| (1000..3000).map(move |line| format!("{phase} line {line}"))).collect();
+    let whole: Vec<_> = SCRIPTED
+        .iter()
+        .flat_map(|phase| (1000..3000).map(move |line| format!("{phase} line {line}")))
+        .collect();
     let first = number_from("SEED", 0);
     for (earlier, seed) in (first..first + number_from("SEEDS", 5)).enumerate() {
         let (mut dice, (phase, victim)) = (Dice::new(seed), CASES[seed as usize % CASES.len()]);
         eprintln!("seed {seed}: {} in {phase}", victim.name());
-        servers.inject(RUNNER, "attempt::disk_delay_ms", if phase == "checkout" { 600_000 } else { 0 });
+        servers.inject(
+            RUNNER,
+            "attempt::disk_delay_ms",
+            if phase == "checkout" { 600_000 } else { 0 },
+        );
         repo.write("swell.toml", &file(&client)).write("seed", &seed.to_string()).commit("next");
         repo.push_until_taken(&client, "shop");
         let id = client.newest_build("shop", earlier);
@@ -98,7 +122,9 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
             if let Some(waiting) = waiting.filter(|_| dice.below(100) < 50) {
                 let running = shims();
                 Dev::kill(waiting);
-                client.wait_until("the phase has ended", |_| !shims().iter().any(|shim| running.contains(shim)));
+                client.wait_until("the phase has ended", |_| {
+                    !shims().iter().any(|shim| running.contains(shim))
+                });
             }
             servers.restart(process);
         }
@@ -111,12 +137,27 @@ fn build_is_finished_once_with_its_whole_log_whatever_is_killed_in_any_phase() {
 
         // A phase dies with its shim, and is not run again over what it left.
         let (build, needed) = (client.ended_build(&id), if victim == Victim::Shim { 2 } else { 1 });
-        assert!(build["state"] == "ready-to-deploy" && build["attempts"].as_array().unwrap().len() == needed, "{build:#}");
+        assert!(
+            build["state"] == "ready-to-deploy"
+                && build["attempts"].as_array().unwrap().len() == needed,
+            "{build:#}"
+        );
         let log = client.ok(&["logs", &id]);
-        assert!(log.lines().filter(|line| line.contains(" line ")).eq(whole.iter().map(String::as_str)), "{log}");
-        assert_eq!(["checking out", "running `", "packed "].map(|text| log.matches(text).count()), [1, 3, 1]);
-        assert_eq!(client.get("/v1/pipelines/shop")["newest_release"], format!("shop@{}", earlier + 1));
-        client.wait_until("nothing is left", |_| fs::read_dir(&attempts).unwrap().next().is_none() && shims().is_empty());
+        assert!(
+            log.lines().filter(|line| line.contains(" line ")).eq(whole.iter().map(String::as_str)),
+            "{log}"
+        );
+        assert_eq!(
+            ["checking out", "running `", "packed "].map(|text| log.matches(text).count()),
+            [1, 3, 1]
+        );
+        assert_eq!(
+            client.get("/v1/pipelines/shop")["newest_release"],
+            format!("shop@{}", earlier + 1)
+        );
+        client.wait_until("nothing is left", |_| {
+            fs::read_dir(&attempts).unwrap().next().is_none() && shims().is_empty()
+        });
     }
     servers.assert_all_run();
 }

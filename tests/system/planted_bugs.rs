@@ -1,5 +1,6 @@
-//! Three things that consensus must get right, each with a fault that shows it on real servers. Each test then switches a planted bug
-//! on, and must notice it. That second part needs the cargo feature `planted-bugs`.
+//! Three things that consensus must get right, each with a fault that shows it on real servers.
+//! Each test then switches a planted bug on, and must notice it. That second part needs the cargo
+//! feature `planted-bugs`.
 
 use std::{env, fs};
 
@@ -25,22 +26,34 @@ struct Bug<'a> {
 impl Bug<'_> {
     fn switch(&self, is_on: bool) {
         let Some(bug) = self.planted else { return };
-        (1..=3).for_each(|server| self.servers.inject(server, &format!("planted-bug::{bug:?}"), is_on.into()));
+        (1..=3).for_each(|server| {
+            self.servers.inject(server, &format!("planted-bug::{bug:?}"), is_on.into())
+        });
     }
 }
 
-/// `scenario` must pass, and with `bug` fail with one of `symptoms`. An election at the wrong moment hides a bug, so it has five tries.
-fn assert_catches(bug: PlantedBug, symptoms: &[&str], scenario: fn(&Servers, &Register, &Bug<'_>) -> Result<(), String>) {
+/// `scenario` must pass, and with `bug` fail with one of `symptoms`. An election at the wrong
+/// moment hides a bug, so it has five tries.
+fn assert_catches(
+    bug: PlantedBug,
+    symptoms: &[&str],
+    scenario: fn(&Servers, &Register, &Bug<'_>) -> Result<(), String>,
+) {
     let servers = Servers::start(Setup { links: true, ..Setup::default() });
     let register = Register::create(&servers.at(1));
     let run = |planted| scenario(&servers, &register, &Bug { servers: &servers, planted });
     run(None).unwrap_or_else(|why| panic!("{why}"));
     if !cfg!(feature = "planted-bugs") {
-        assert!(env::var_os("CI").is_none(), "in CI nothing is skipped: build with the feature `planted-bugs`");
+        assert!(
+            env::var_os("CI").is_none(),
+            "in CI nothing is skipped: build with the feature `planted-bugs`"
+        );
         eprintln!("SKIPPED: planting {bug:?} needs the feature `planted-bugs`");
         return;
     }
-    let why = (0..5).find_map(|_| run(Some(bug)).err()).unwrap_or_else(|| panic!("{bug:?} is not noticed"));
+    let why = (0..5)
+        .find_map(|_| run(Some(bug)).err())
+        .unwrap_or_else(|| panic!("{bug:?} is not noticed"));
     assert!(symptoms.iter().any(|symptom| why.contains(symptom)), "{why}");
 }
 
@@ -54,35 +67,46 @@ fn settle(servers: &Servers, register: &Register) -> u64 {
 
 #[test]
 fn power_loss_of_all_servers_loses_no_acknowledged_write() {
-    assert_catches(PlantedBug::AcknowledgeBeforeSync, &["not linearizable"], |servers, register, bug| {
-        // A kill leaves what the kernel has not written yet. Only the log is synced, so a power loss may take the rest back to here.
-        let synced = tempfile::tempdir().unwrap();
-        let folders = |server: u64| {
-            ["state", "events"].map(|name| (servers.data(server).join(name), synced.path().join(format!("{name}-{server}"))))
-        };
-        for server in 1..=3 {
-            servers.kill(server);
-            folders(server).iter().for_each(|(live, kept)| copy(live, kept));
-            servers.restart(server);
-        }
-        let leader = settle(servers, register);
-        // For this write alone: a single server that lost what it acknowledged would be found out by the others, and stop.
-        bug.switch(true);
-        (1..=3).for_each(|server| servers.delay_disk(server, STALLED_MS));
-        register.write(&servers.at(leader), None);
-        (1..=3).for_each(|server| servers.kill(server));
-        bug.switch(false);
-        for server in 1..=3 {
-            for (live, kept) in folders(server) {
-                fs::remove_dir_all(&live).unwrap();
-                copy(&kept, &live);
+    assert_catches(
+        PlantedBug::AcknowledgeBeforeSync,
+        &["not linearizable"],
+        |servers, register, bug| {
+            // A kill leaves what the kernel has not written yet. Only the log is synced, so a power
+            // loss may take the rest back to here.
+            let synced = tempfile::tempdir().unwrap();
+            let folders = |server: u64| {
+                ["state", "events"].map(|name| {
+                    (
+                        servers.data(server).join(name),
+                        synced.path().join(format!("{name}-{server}")),
+                    )
+                })
+            };
+            for server in 1..=3 {
+                servers.kill(server);
+                folders(server).iter().for_each(|(live, kept)| copy(live, kept));
+                servers.restart(server);
             }
-            servers.delay_disk(server, 0);
-            servers.restart(server);
-        }
-        (1..=3).for_each(|server| register.read_until_answered(&servers.at(server)));
-        register.check().and_then(|()| servers.compare_chains())
-    });
+            let leader = settle(servers, register);
+            // For this write alone: a single server that lost what it acknowledged would be found
+            // out by the others, and stop.
+            bug.switch(true);
+            (1..=3).for_each(|server| servers.delay_disk(server, STALLED_MS));
+            register.write(&servers.at(leader), None);
+            (1..=3).for_each(|server| servers.kill(server));
+            bug.switch(false);
+            for server in 1..=3 {
+                for (live, kept) in folders(server) {
+                    fs::remove_dir_all(&live).unwrap();
+                    copy(&kept, &live);
+                }
+                servers.delay_disk(server, 0);
+                servers.restart(server);
+            }
+            (1..=3).for_each(|server| register.read_until_answered(&servers.at(server)));
+            register.check().and_then(|()| servers.compare_chains())
+        },
+    );
 }
 
 #[test]
@@ -93,13 +117,22 @@ fn leader_killed_before_its_own_sync_writes_no_second_entry_in_that_place() {
         let [holder, away] = servers.others(leader)[..] else { panic!("a server has ended") };
         servers.links().isolate(away);
         servers.delay_disk(leader, STALLED_MS);
-        assert!(!register.write(&servers.at(leader), None), "a write that one disk has is acknowledged");
+        assert!(
+            !register.write(&servers.at(leader), None),
+            "a write that one disk has is acknowledged"
+        );
         servers.kill(leader);
         servers.delay_disk(leader, 0);
 
-        // Only the former leader can ask for votes, and it goes on with the server that lacks the entry.
+        // Only the former leader can ask for votes, and it goes on with the server that lacks the
+        // entry.
         servers.pause(holder);
-        servers.links().heal_but(&[(holder, leader), (holder, away), (away, leader), (away, holder)]);
+        servers.links().heal_but(&[
+            (holder, leader),
+            (holder, away),
+            (away, leader),
+            (away, holder),
+        ]);
         servers.restart(leader);
         servers.at(leader).get("/v1/cluster");
         register.write(&servers.at(leader), None);
@@ -118,7 +151,9 @@ fn write_to_a_follower_succeeds_across_the_death_of_the_leader() {
         let follower = servers.at(servers.others(leader)[0]);
         let body = json!({ "name": format!("term-{}", follower.get("/v1/cluster")["term"]) });
         servers.kill(leader);
-        let answer = follower.request(Method::POST, "/v1/repositories", |request| request.json(&body).timeout(WAIT_MAX));
+        let answer = follower.request(Method::POST, "/v1/repositories", |request| {
+            request.json(&body).timeout(WAIT_MAX)
+        });
         servers.restart(leader);
         match answer.unwrap() {
             (201, _) => Ok(()),

@@ -31,7 +31,9 @@ fn agents_of_one_machine_give_out_different_ids_and_status_names_a_refusal() {
     assert_eq!(build["state"], "ready-to-deploy", "{build:#}");
     let rollout = dev.ended_rollout("hello", 0);
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
-    let owner = |target: &str| dev.data().join(format!("services/{target}/hello/state/up")).metadata().unwrap().uid();
+    let owner = |target: &str| {
+        dev.data().join(format!("services/{target}/hello/state/up")).metadata().unwrap().uid()
+    };
     assert_ne!(owner("web-1"), owner("web-2"));
 
     repo.write("swell.toml", &format!("{WORKER}user = \"root\"\n")).commit("as root");
@@ -39,7 +41,11 @@ fn agents_of_one_machine_give_out_different_ids_and_status_names_a_refusal() {
     let rollout = dev.ended_rollout("hello", 1);
     assert_eq!(rollout["state"], "rolled-back", "{rollout:#}");
     let said = dev.ok(&["status", rollout["id"].as_str().unwrap()]);
-    assert!(said.contains("policy refuses service worker of hello the user `root`") && said.contains("[policy.grant."), "{said}");
+    assert!(
+        said.contains("policy refuses service worker of hello the user `root`")
+            && said.contains("[policy.grant."),
+        "{said}"
+    );
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());
 }

@@ -1,5 +1,5 @@
-//! Ports for the services of tests, below those that the kernel gives out by itself. The tests of `tests/agent/` run beside these, and share
-//! this file.
+//! Ports for the services of tests, below those that the kernel gives out by itself. The tests of
+//! `tests/agent/` run beside these, and share this file.
 
 use std::{
     fs::{self, File},

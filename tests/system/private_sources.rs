@@ -1,4 +1,5 @@
-//! Private repositories with submodules and LFS, over real ssh and https: by logins that name secrets, and the site's CA.
+//! Private repositories with submodules and LFS, over real ssh and https: by logins that name
+//! secrets, and the site's CA.
 
 use std::{
     fs,
@@ -20,10 +21,19 @@ const TOKEN: &str = "token-of-the-forge";
 
 /// A repository in `host` whose file `large` is in LFS and has its name.
 fn repository(host: &Path, name: &str) -> Repo {
-    let (repo, oid) = (Repo::of(host, name, tempfile::tempdir().unwrap().path()), Digest::of(name.as_bytes()).hex());
+    let (repo, oid) = (
+        Repo::of(host, name, tempfile::tempdir().unwrap().path()),
+        Digest::of(name.as_bytes()).hex(),
+    );
     fs::create_dir_all(host.join("objects")).unwrap();
     fs::write(host.join("objects").join(&oid), name).unwrap();
-    repo.write("large", &format!("version https://git-lfs.github.com/spec/v1\noid sha256:{oid}\nsize {}\n", name.len()));
+    repo.write(
+        "large",
+        &format!(
+            "version https://git-lfs.github.com/spec/v1\noid sha256:{oid}\nsize {}\n",
+            name.len()
+        ),
+    );
     repo.write(".gitattributes", "large filter=lfs -text\n").commit("add a large file");
     repo
 }
@@ -31,15 +41,25 @@ fn repository(host: &Path, name: &str) -> Repo {
 /// Commits the head of `child` as the submodule `sub`.
 fn nest(parent: &Repo, child: &Repo, url: &str) -> String {
     fs::create_dir_all(parent.path.join("sub")).unwrap();
-    parent.git(&["update-index", "--add", "--cacheinfo", "160000", child.git(&["rev-parse", "HEAD"]).trim(), "sub"]);
-    parent.write(".gitmodules", &format!("[submodule \"sub\"]\npath = sub\nurl = {url}\n")).commit("add a submodule")
+    parent.git(&[
+        "update-index",
+        "--add",
+        "--cacheinfo",
+        "160000",
+        child.git(&["rev-parse", "HEAD"]).trim(),
+        "sub",
+    ]);
+    parent
+        .write(".gitmodules", &format!("[submodule \"sub\"]\npath = sub\nurl = {url}\n"))
+        .commit("add a submodule")
 }
 
 /// Asks for a build; its record, or the refusal, must have `expected`.
 #[track_caller]
 fn assert_build(client: &Client, mut request: Value, expected: &str) {
     request["again"] = true.into();
-    let (_, answer) = client.request(Method::POST, "/v1/builds", |post| post.json(&request)).unwrap();
+    let (_, answer) =
+        client.request(Method::POST, "/v1/builds", |post| post.json(&request)).unwrap();
     let ended = answer["id"].as_str().map_or(answer.clone(), |id| client.ended_build(id));
     assert!(ended.to_string().contains(expected), "{ended:#}");
 }
@@ -53,15 +73,21 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
     let file = |name: &str| folder.path().join(name).display().to_string();
     fs::write(file("token"), TOKEN).unwrap();
     let mut host = Command::new("unshare");
-    host.args(["--mount", "/usr/bin/python3", "-c", include_str!("private_host.py")]).current_dir(folder.path());
+    host.args(["--mount", "/usr/bin/python3", "-c", include_str!("private_host.py")])
+        .current_dir(folder.path());
     let mut host = host.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let ports = BufReader::new(host.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-    let [https_host, ssh_host] = [0, 1].map(|index| format!("127.0.0.1:{}", ports.split(' ').nth(index).unwrap()));
+    let [https_host, ssh_host] =
+        [0, 1].map(|index| format!("127.0.0.1:{}", ports.split(' ').nth(index).unwrap()));
     let (https, ssh) = (format!("https://{https_host}"), format!("ssh://root@{ssh_host}/shop"));
 
     let [shop, lib, deep] = ["shop", "lib", "deep"].map(|name| repository(folder.path(), name));
     let package = |check: &str| format!("[package]\nrun = '{check}; cp large $OUT'\n");
-    let of_lib = nest(lib.write("swell.toml", &package("test $(cat large sub/large) = libdeep")), &deep, "../deep");
+    let of_lib = nest(
+        lib.write("swell.toml", &package("test $(cat large sub/large) = libdeep")),
+        &deep,
+        "../deep",
+    );
     shop.write(
         "swell.toml",
         &package("test $(cat large sub/large sub/sub/large) = shoplibdeep; test $(grep -rl 127.0.0.1 .git | wc -l) = 0"),
@@ -70,21 +96,41 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
 
     let server_config = format!("[git]\nca_file = {:?}\n", file("ca.pem"));
     fs::write(file("runner.toml"), &server_config).unwrap();
-    let servers =
-        Servers::start(Setup { servers: 1, server_config, env: vec![("no_proxy", "*".to_owned())], ..Setup::default() });
+    let servers = Servers::start(Setup {
+        servers: 1,
+        server_config,
+        env: vec![("no_proxy", "*".to_owned())],
+        ..Setup::default()
+    });
     let (client, join) = (servers.at(1), servers.join_token(&["--role", "runner"]));
-    servers.spawn("runner-1", servers.command("runner-1", &["runner", "--config", &file("runner.toml"), "--join", &join]));
+    servers.spawn(
+        "runner-1",
+        servers.command("runner-1", &["runner", "--config", &file("runner.toml"), "--join", &join]),
+    );
     let ok = |line: &str| client.ok(&line.split(' ').collect::<Vec<_>>());
-    let build = |pipeline: &str, expected: &str| assert_build(&client, json!({ "pipeline": pipeline }), expected);
+    let build = |pipeline: &str, expected: &str| {
+        assert_build(&client, json!({ "pipeline": pipeline }), expected)
+    };
 
     ok(&format!("secret set key --file {} --pipeline shop --host {ssh_host}", file("deploy_key")));
-    ok(&format!("secret set token --file {} --pipeline shop --pipeline lib --pipeline app --host {https_host}", file("token")));
+    ok(&format!(
+        "secret set token --file {} --pipeline shop --pipeline lib --pipeline app --host {https_host}",
+        file("token")
+    ));
     ok(&format!("pipeline create shop --url {ssh} --no-supersede"));
-    for (pinned, expected) in [("deploy_key.pub", "Host key verification failed"), ("host_key.pub", "submodule `sub`: `https:")] {
-        ok(&format!("pipeline edit shop --login {ssh} --login-secret key --host-keys {}", file(pinned)));
+    for (pinned, expected) in [
+        ("deploy_key.pub", "Host key verification failed"),
+        ("host_key.pub", "submodule `sub`: `https:"),
+    ] {
+        ok(&format!(
+            "pipeline edit shop --login {ssh} --login-secret key --host-keys {}",
+            file(pinned)
+        ));
         build("shop", expected);
     }
-    for (secret, expected) in [("key", "allow the secret of the login"), ("token", "ready-to-deploy")] {
+    for (secret, expected) in
+        [("key", "allow the secret of the login"), ("token", "ready-to-deploy")]
+    {
         ok(&format!("pipeline edit shop --login {https} --login-secret {secret}"));
         build("shop", expected);
     }
@@ -101,7 +147,11 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
     assert_build(&client, json!({ "pipeline": "lib", "commit": of_lib }), "/lib` refuses access");
     ok(&format!("pipeline edit lib --login {https} --login-secret token"));
     build("lib", "ready-to-deploy");
-    assert_build(&client, json!({ "pipeline": "lib", "commit": of_lib, "ref": "refs/pull/7/head" }), "/deep` refuses access");
+    assert_build(
+        &client,
+        json!({ "pipeline": "lib", "commit": of_lib, "ref": "refs/pull/7/head" }),
+        "/deep` refuses access",
+    );
 
     // The same two as hosted repositories, with their large files elsewhere.
     let lfs = format!("[lfs]\nurl = {https}/lib.git/info/lfs\n");
@@ -122,7 +172,15 @@ fn private_sources_are_built_with_logins_that_reach_no_disk_and_no_fork() {
     servers.stop(1);
     let key = fs::read_to_string(file("deploy_key")).unwrap();
     let mut search = Command::new("grep");
-    search.args(["-rlsF", "--exclude=disk.img", "-e", TOKEN, "-e", key.lines().nth(4).unwrap(), "/dev/shm"]);
+    search.args([
+        "-rlsF",
+        "--exclude=disk.img",
+        "-e",
+        TOKEN,
+        "-e",
+        key.lines().nth(4).unwrap(),
+        "/dev/shm",
+    ]);
     assert_eq!(text(&search.arg(client.folder.path()).output().unwrap().stdout), "");
     assert!(host.wait().unwrap().success());
 }

@@ -35,7 +35,12 @@ pub fn hurry(repo: &Repo) {
 }
 
 fn sizes(rollout: &Value) -> Vec<u64> {
-    rollout["waves"].as_array().unwrap().iter().map(|wave| wave["targets"]["count"].as_u64().unwrap()).collect()
+    rollout["waves"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|wave| wave["targets"]["count"].as_u64().unwrap())
+        .collect()
 }
 
 #[test]
@@ -64,8 +69,16 @@ fn a_push_reaches_the_fleet_and_a_bad_push_is_turned_back_without_a_failed_reque
     repo.push(&dev, "hello");
     let second = dev.ended_rollout("hello", 1);
     assert_eq!(second["state"], "deployed", "{second:#}");
-    let verdicts: Vec<&str> = second["verdicts"].as_array().unwrap().iter().map(|v| v["verdict"].as_str().unwrap()).collect();
-    assert_eq!(verdicts, ["pass"; 9], "a convergence, an analysis and a bake for each wave: {second:#}");
+    let verdicts: Vec<&str> = second["verdicts"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|v| v["verdict"].as_str().unwrap())
+        .collect();
+    assert_eq!(
+        verdicts, ["pass"; 9],
+        "a convergence, an analysis and a bake for each wave: {second:#}"
+    );
 
     // A bad one: its health check fails. It is stopped at its first wave and goes back by itself.
     repo.write("BROKEN", "").commit("a bad idea");
@@ -74,25 +87,44 @@ fn a_push_reaches_the_fleet_and_a_bad_push_is_turned_back_without_a_failed_reque
     assert_eq!(bad["state"], "rolled-back", "{bad:#}");
     assert_eq!(bad["wave"], 1, "it never left its first wave: {bad:#}");
     let failure = &bad["failures"][0];
-    assert!(!failure["output"].as_str().unwrap_or_default().is_empty(), "the instance's last output is shown: {bad:#}");
+    assert!(
+        !failure["output"].as_str().unwrap_or_default().is_empty(),
+        "the instance's last output is shown: {bad:#}"
+    );
     let why = dev.ok(&["why", bad["id"].as_str().unwrap()]);
     assert!(why.contains("500"), "what the probe answered is shown: {why}");
 
     // The quarantined release cannot come back by accident.
-    let refused = dev.fails(&["deploy", "hello", "--env", "production", "--release", bad["release"].as_str().unwrap()], 7);
+    let refused = dev.fails(
+        &["deploy", "hello", "--env", "production", "--release", bad["release"].as_str().unwrap()],
+        7,
+    );
     assert!(refused.contains("quarantined"), "{refused}");
 
     // Back to the first release by hand: nothing is fetched.
     let fetched_before = fetched_bytes(&dev);
     assert!(fetched_before > 0);
     let rolled_back = dev.ok(&["rollback", "hello", "--why", "the second one is slow"]);
-    assert!(rolled_back.contains("hello@1"), "it says which release it went back to: {rolled_back}");
+    assert!(
+        rolled_back.contains("hello@1"),
+        "it says which release it went back to: {rolled_back}"
+    );
     assert_eq!(fetched_bytes(&dev), fetched_before, "rolling back moves no bytes");
 
     let met = traffic.stop();
-    assert!(met.failures.is_empty(), "of {} requests, {} failed: {:?}", met.requests(), met.failures.len(), met.failures.first());
+    assert!(
+        met.failures.is_empty(),
+        "of {} requests, {} failed: {:?}",
+        met.requests(),
+        met.failures.len(),
+        met.failures.first()
+    );
     for version in ["hello 1.0.0 ", "hello 2 "] {
-        assert!(met.pages.keys().any(|page| page.starts_with(version)), "users met `{version}`: {:?}", met.pages);
+        assert!(
+            met.pages.keys().any(|page| page.starts_with(version)),
+            "users met `{version}`: {:?}",
+            met.pages
+        );
     }
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());
@@ -102,7 +134,11 @@ fn a_push_reaches_the_fleet_and_a_bad_push_is_turned_back_without_a_failed_reque
 fn fetched_bytes(dev: &Dev) -> u64 {
     let metrics = dev.get("/metrics");
     let mut lines = metrics.as_str().unwrap().lines();
-    lines.find_map(|line| line.strip_prefix("swell_artifact_bytes_served_total ")).unwrap().parse().unwrap()
+    lines
+        .find_map(|line| line.strip_prefix("swell_artifact_bytes_served_total "))
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 #[test]
@@ -127,7 +163,9 @@ fn fast_forward_to_a_commit_with_an_earlier_build_is_deployed_and_a_reset_is_not
     }
     let (dev, repo) = cluster(1);
     let url = format!("http://ada:{}@{}/git/hello", dev.token("developer"), dev.api);
-    let push = |commit: &str, branch: &str| repo.git(&["push", "--force", &url, &format!("{commit}:refs/heads/{branch}")]);
+    let push = |commit: &str, branch: &str| {
+        repo.git(&["push", "--force", &url, &format!("{commit}:refs/heads/{branch}")])
+    };
     hurry(&repo);
     let parent = repo.commit("the parent");
     let head = repo.write("VERSION", "2\n").commit("the head");

@@ -1,4 +1,5 @@
-//! Somebody who pushes one version after another to a pipeline, and knows the one right ending of each.
+//! Somebody who pushes one version after another to a pipeline, and knows the one right ending of
+//! each.
 
 use std::{net::SocketAddr, path::Path};
 
@@ -75,7 +76,9 @@ impl Pusher {
     pub fn push(&mut self, dev: &Client, seed: u64, version: Version) {
         self.pushed = (seed, version);
         let command = if version == Version::Crashing { "/bin/false" } else { "bin/hello" };
-        self.repo.write("swell.toml", &self.pipeline_file.replace("bin/hello", command)).write("VERSION", &format!("{seed}\n"));
+        self.repo
+            .write("swell.toml", &self.pipeline_file.replace("bin/hello", command))
+            .write("VERSION", &format!("{seed}\n"));
         if version == Version::Sick {
             self.repo.write("BROKEN", "");
         } else {
@@ -85,15 +88,20 @@ impl Pusher {
         self.repo.push_until_taken(dev, &self.name);
     }
 
-    /// Waits for the end of the last push, which must be the right one: one build that succeeds, one rollout that ends as the version
-    /// deserves, and then on every target and at each of `gateways` the last good version. Returns how the rollout ended.
+    /// Waits for the end of the last push, which must be the right one: one build that succeeds,
+    /// one rollout that ends as the version deserves, and then on every target and at each of
+    /// `gateways` the last good version. Returns how the rollout ended.
     #[track_caller]
     pub fn assert_right_ending(&mut self, dev: &Client, gateways: &[SocketAddr]) -> &'static str {
         let (name, (seed, version)) = (&self.name, self.pushed);
-        // Until then the server may be killed again and again: that it does not answer is no failure yet.
+        // Until then the server may be killed again and again: that it does not answer is no
+        // failure yet.
         dev.wait_until(&format!("seed {seed}: the push to {name} is built"), |dev| {
-            let builds = dev.try_get(&format!("/v1/builds?pipeline={name}&limit=500")).unwrap_or_default();
-            builds["items"].as_array().is_some_and(|builds| builds.len() > self.ended && builds[0]["ended"] == true)
+            let builds =
+                dev.try_get(&format!("/v1/builds?pipeline={name}&limit=500")).unwrap_or_default();
+            builds["items"]
+                .as_array()
+                .is_some_and(|builds| builds.len() > self.ended && builds[0]["ended"] == true)
         });
         let build = dev.ended_build(&dev.newest_build(name, self.ended));
         assert_eq!(build["state"], "ready-to-deploy", "seed {seed}: {build}");
@@ -114,8 +122,16 @@ impl Pusher {
     pub fn assert_nothing_repeated(&self, dev: &Client) {
         let (name, (seed, _)) = (&self.name, self.pushed);
         let count = |path: &str| dev.get(path)["items"].as_array().unwrap().len();
-        assert_eq!(count(&format!("/v1/builds?pipeline={name}&limit=500")), self.ended, "seed {seed}: one build a push");
-        assert_eq!(count(&format!("/v1/rollouts?pipeline={name}&limit=500")), self.ended, "seed {seed}: one rollout a build");
+        assert_eq!(
+            count(&format!("/v1/builds?pipeline={name}&limit=500")),
+            self.ended,
+            "seed {seed}: one build a push"
+        );
+        assert_eq!(
+            count(&format!("/v1/rollouts?pipeline={name}&limit=500")),
+            self.ended,
+            "seed {seed}: one rollout a build"
+        );
     }
 }
 
@@ -124,9 +140,16 @@ pub fn host(pipeline: &str) -> String {
     format!("web.{pipeline}.production")
 }
 
-/// Waits until each of three targets runs `release` of `pipeline`, and `gateways` show that it is `version`.
+/// Waits until each of three targets runs `release` of `pipeline`, and `gateways` show that it is
+/// `version`.
 #[track_caller]
-pub fn assert_serves(dev: &Client, gateways: &[SocketAddr], pipeline: &str, release: &Value, version: u64) {
+pub fn assert_serves(
+    dev: &Client,
+    gateways: &[SocketAddr],
+    pipeline: &str,
+    release: &Value,
+    version: u64,
+) {
     dev.wait_until(&format!("every target runs {release}"), |dev| {
         (1..=3).all(|number| {
             let target = dev.get(&format!("/v1/targets/web-{number}"));
@@ -143,17 +166,22 @@ pub fn assert_serves(dev: &Client, gateways: &[SocketAddr], pipeline: &str, rele
     }
 }
 
-/// A bake and a warm time of one second. Traffic is split and measured, but the judge only watches: it would wait for more requests, and
-/// would rightly pause for a gateway that a test has cut off. The tests in `canary` let it decide.
+/// A bake and a warm time of one second. Traffic is split and measured, but the judge only watches:
+/// it would wait for more requests, and would rightly pause for a gateway that a test has cut off.
+/// The tests in `canary` let it decide.
 pub const QUICK_BAKE: &str = "bake = \"1s\"\nkeep_warm = \"1s\"\nanalysis = { mode = \"shadow\" }";
 
-/// The sample's pipeline file, for rollouts that take seconds and builds that run beside each other. Probes have time: the machine is busy.
+/// The sample's pipeline file, for rollouts that take seconds and builds that run beside each
+/// other. Probes have time: the machine is busy.
 pub fn quick(repo: &Path) -> String {
     let mut file = std::fs::read_to_string(repo.join("swell.toml")).unwrap();
     for (usual, quick) in [
         ("cpu = 1.0", "cpu = 0.5"),
         ("[test]\nrun = \"make check\"\n", ""),
-        ("timeout = \"1s\", start_timeout = \"15s\"", "timeout = \"3s\", start_timeout = \"8s\", min_healthy = \"1s\""),
+        (
+            "timeout = \"1s\", start_timeout = \"15s\"",
+            "timeout = \"3s\", start_timeout = \"8s\", min_healthy = \"1s\"",
+        ),
         ("waves = [1, \"50%\", \"100%\"]", "waves = [1, \"100%\"]"),
         ("bake = \"5s\"", QUICK_BAKE),
     ] {

@@ -12,7 +12,11 @@ fn a_pipeline_file_is_refused_at_the_line_that_is_wrong() {
     let cases = [
         ("[build]\nrun = \"make\"\nmemoy = \"1GiB\"\n", "swell.toml:3", "memory"),
         ("[build]\nrun = \"make\"\nmemory = 5\n", "swell.toml:3", "2GiB"),
-        ("[service.web]\ncommand = [\"x\"]\n[deploy.production]\nwaves = [\"50%\", \"10%\"]\n", "swell.toml:4", "grow"),
+        (
+            "[service.web]\ncommand = [\"x\"]\n[deploy.production]\nwaves = [\"50%\", \"10%\"]\n",
+            "swell.toml:4",
+            "grow",
+        ),
     ];
     for (file, line, hint) in cases {
         std::fs::write(folder.path().join("swell.toml"), file).unwrap();
@@ -23,7 +27,10 @@ fn a_pipeline_file_is_refused_at_the_line_that_is_wrong() {
             .unwrap();
         let said = text(&output.stdout) + &text(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{said}");
-        assert!(said.contains(line) && said.contains(hint), "it must name {line} and suggest {hint}: {said}");
+        assert!(
+            said.contains(line) && said.contains(hint),
+            "it must name {line} and suggest {hint}: {said}"
+        );
     }
 }
 
@@ -51,7 +58,10 @@ fn what_does_not_exist_is_said_to_be_so() {
     let said = dev.fails(&["build", "elsewhere", "--ref", "main"], 9);
     assert!(said.contains("no-such-repository"), "{said}");
     let said = dev.fails(&["build", "nothing", "--ref", "main"], 2);
-    assert!(said.contains("there is no pipeline/nothing") && said.contains("swell pipeline"), "{said}");
+    assert!(
+        said.contains("there is no pipeline/nothing") && said.contains("swell pipeline"),
+        "{said}"
+    );
     let said = dev.fails(&["status", "r99"], 2);
     assert!(said.contains("r99"), "{said}");
     assert!(dev.fails(&["stauts"], 2).contains("status"), "a typo is corrected");
@@ -66,7 +76,10 @@ fn a_ref_that_is_deleted_while_it_builds_does_not_stop_the_build() {
     repo.push(&dev, "hello");
     dev.ended_rollout("hello", 0);
     repo.git(&["checkout", "--quiet", "-b", "short-lived"]);
-    let file = format!("[build]\nrun = '{} || make'\n[package]\nrun = 'make install prefix=$OUT'\n", gate(&dev));
+    let file = format!(
+        "[build]\nrun = '{} || make'\n[package]\nrun = 'make install prefix=$OUT'\n",
+        gate(&dev)
+    );
     repo.write("swell.toml", &file).commit("on a branch");
     let url = format!("http://ada:{}@{}/git/hello", dev.token("developer"), dev.api);
     repo.git(&["push", &url, "short-lived"]);
@@ -91,13 +104,18 @@ fn a_port_that_another_program_has_fails_the_target_and_names_the_port() {
     dev.ok(&["pipeline", "create", "hello", "--repo", "hello"]);
     let repo = Repo::of(dev.folder.path(), "hello-work", &example("hello"));
     let file = std::fs::read_to_string(repo.path.join("swell.toml")).unwrap();
-    let file = file.replace("http = \"auto\"", &format!("http = {port}")).replace("start = \"beside\"", "start = \"in-place\"");
+    let file = file
+        .replace("http = \"auto\"", &format!("http = {port}"))
+        .replace("start = \"beside\"", "start = \"in-place\"");
     repo.write("swell.toml", &file).commit("a fixed port");
     repo.push(&dev, "hello");
     let rollout = dev.ended_rollout("hello", 0);
     assert_eq!(rollout["state"], "rolled-back", "{rollout:#}");
     let failure = rollout["failures"][0].to_string();
-    assert!(failure.contains(&port.to_string()) && failure.contains("in use"), "{failure}: {rollout:#}");
+    assert!(
+        failure.contains(&port.to_string()) && failure.contains("in use"),
+        "{failure}: {rollout:#}"
+    );
 }
 
 #[test]
@@ -147,6 +165,8 @@ fn a_truncated_database_file_is_named_and_not_repaired() {
 /// The largest file of one of these kinds.
 fn newest_with(folder: &std::path::Path, endings: &[&str]) -> std::path::PathBuf {
     let files = std::fs::read_dir(folder).unwrap().flatten().map(|entry| entry.path());
-    let of_kind = files.filter(|path| path.extension().is_some_and(|ending| endings.iter().any(|wanted| ending == *wanted)));
+    let of_kind = files.filter(|path| {
+        path.extension().is_some_and(|ending| endings.iter().any(|wanted| ending == *wanted))
+    });
     of_kind.max_by_key(|path| std::fs::metadata(path).map_or(0, |meta| meta.len())).unwrap()
 }

@@ -1,5 +1,6 @@
-//! A number that clients read and change through the API of any server, with the history of what they saw. It is the selector of an
-//! environment without targets. Must not know which faults happen.
+//! A number that clients read and change through the API of any server, with the history of what
+//! they saw. It is the selector of an environment without targets. Must not know which faults
+//! happen.
 
 use std::{
     sync::{
@@ -31,7 +32,8 @@ pub struct Reading {
 
 #[derive(Default)]
 pub struct Register {
-    /// Orders requests and answers. A change writes the moment of its request, so no value is written twice.
+    /// Orders requests and answers. A change writes the moment of its request, so no value is
+    /// written twice.
     moments: AtomicU64,
     history: Mutex<Vec<Operation>>,
 }
@@ -56,11 +58,16 @@ impl Register {
         let answer = client.request(Method::GET, PATH, |request| request.timeout(TIMEOUT));
         let (_, shown) = answer.ok().filter(|(status, _)| *status == 200)?;
         let value = shown["selector"]["value"].as_str().unwrap().parse().unwrap();
-        self.history.lock().unwrap().push(Operation { access: Access::Read(value), began, ended: Some(self.now()) });
+        self.history.lock().unwrap().push(Operation {
+            access: Access::Read(value),
+            began,
+            ended: Some(self.now()),
+        });
         Some(Reading { value, revision: shown["revision"].as_u64().unwrap() })
     }
 
-    /// Sends one change without an `Idempotency-Key`, if given on the condition that `expected` still holds. True if it is acknowledged.
+    /// Sends one change without an `Idempotency-Key`, if given on the condition that `expected`
+    /// still holds. True if it is acknowledged.
     pub fn write(&self, client: &Client, expected: Option<Reading>) -> bool {
         let began = self.now();
         let tag = expected.map_or("*".to_owned(), |expected| format!("\"{}\"", expected.revision));
@@ -73,19 +80,24 @@ impl Register {
             Ok((500, problem)) => panic!("{}: {problem:#}", client.api),
             _ => None,
         };
-        let access = expected.map_or(Access::Write(began), |expected| Access::Swap(expected.value, began));
+        let access =
+            expected.map_or(Access::Write(began), |expected| Access::Swap(expected.value, began));
         self.history.lock().unwrap().push(Operation { access, began, ended });
         ended.is_some()
     }
 
     #[track_caller]
     pub fn write_until_acknowledged(&self, client: &Client) {
-        client.wait_until(&format!("{} takes a write", client.api), |client| self.write(client, None));
+        client.wait_until(&format!("{} takes a write", client.api), |client| {
+            self.write(client, None)
+        });
     }
 
     #[track_caller]
     pub fn read_until_answered(&self, client: &Client) {
-        client.wait_until(&format!("{} answers a read", client.api), |client| self.read(client).is_some());
+        client.wait_until(&format!("{} answers a read", client.api), |client| {
+            self.read(client).is_some()
+        });
     }
 
     /// The kind of each operation so far.

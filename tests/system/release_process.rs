@@ -19,9 +19,11 @@ use crate::{
 };
 
 /// A service that does nothing, and is healthy after a second.
-const IDLE: &str = "[service.app]\ncommand = ['sleep', '9999']\nhealth.min_healthy = '1s'\nstop.drain = '0s'\n";
+const IDLE: &str =
+    "[service.app]\ncommand = ['sleep', '9999']\nhealth.min_healthy = '1s'\nstop.drain = '0s'\n";
 
-/// Stands in for a database: each task that starts connects to it, and waits for the status with which it is to exit.
+/// Stands in for a database: each task that starts connects to it, and waits for the status with
+/// which it is to exit.
 struct Ledger {
     port: u16,
     calls: mpsc::Receiver<Call>,
@@ -36,7 +38,8 @@ struct Call {
 
 impl Ledger {
     fn start() -> Self {
-        let (listener, (sender, calls)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+        let (listener, (sender, calls)) =
+            (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
         let port = listener.local_addr().unwrap().port();
         std::thread::spawn(move || {
             listener.incoming().flatten().try_for_each(|stream| {
@@ -50,8 +53,13 @@ impl Ledger {
 
     /// The section of a task that calls it.
     fn task(&self, name: &str) -> String {
-        let call = format!("exec 3<>/dev/tcp/127.0.0.1/{}; echo $SWELL_TASK $$ >&3; read status <&3", self.port);
-        format!("[task.{name}]\ncommand = ['bash', '-c', '{call}; echo \"table of $PASSWORD: $status\"; exit $status']\n")
+        let call = format!(
+            "exec 3<>/dev/tcp/127.0.0.1/{}; echo $SWELL_TASK $$ >&3; read status <&3",
+            self.port
+        );
+        format!(
+            "[task.{name}]\ncommand = ['bash', '-c', '{call}; echo \"table of $PASSWORD: $status\"; exit $status']\n"
+        )
     }
 
     #[track_caller]
@@ -61,7 +69,11 @@ impl Ledger {
 
     #[track_caller]
     fn assert_no_call(&self) {
-        assert_eq!(self.calls.try_recv().ok().map(|call| call.run), None, "a task ran once too often");
+        assert_eq!(
+            self.calls.try_recv().ok().map(|call| call.run),
+            None,
+            "a task ran once too often"
+        );
     }
 }
 
@@ -87,12 +99,21 @@ impl Project {
 
     /// Imports a release with `file`, and returns the id of its rollout to production.
     fn deploy(&self, file: &str) -> String {
-        let (number, folder) = (self.releases.replace(self.releases.get() + 1) + 1, self.client.folder.path());
+        let (number, folder) =
+            (self.releases.replace(self.releases.get() + 1) + 1, self.client.folder.path());
         fs::create_dir_all(folder.join("out")).unwrap();
         fs::write(folder.join("out/VERSION"), format!("{number}\n")).unwrap();
         fs::write(folder.join("swell.toml"), format!("{file}\n")).unwrap();
-        self.client.ok(&["artifact", "push", self.name, "out", "--file=swell.toml", &format!("--commit={number:040x}")]);
-        let rollout = self.client.ok(&["deploy", self.name, "--env=production", "--detach", "--json"]);
+        self.client.ok(&[
+            "artifact",
+            "push",
+            self.name,
+            "out",
+            "--file=swell.toml",
+            &format!("--commit={number:040x}"),
+        ]);
+        let rollout =
+            self.client.ok(&["deploy", self.name, "--env=production", "--detach", "--json"]);
         serde_json::from_str::<Value>(&rollout).unwrap()["id"].as_str().unwrap().to_owned()
     }
 
@@ -102,21 +123,31 @@ impl Project {
     }
 }
 
-/// Waits until the rollout has ended or needs a person, and asserts its state or the code of what it waits for.
+/// Waits until the rollout has ended or needs a person, and asserts its state or the code of what
+/// it waits for.
 #[track_caller]
 fn assert_reaches(client: &Client, id: &str, expected: &str) -> Value {
     let mut rollout = Value::Null;
     client.wait_until(&format!("{id} is {expected}"), |client| {
         rollout = client.try_get(&format!("/v1/rollouts/{id}")).unwrap_or_default();
-        rollout["ended"] == true || rollout["wait_code"] == expected || rollout["wait_code"] == "task-unknown"
+        rollout["ended"] == true
+            || rollout["wait_code"] == expected
+            || rollout["wait_code"] == "task-unknown"
     });
-    assert!(rollout["state"] == expected || rollout["wait_code"] == expected, "not {expected}: {}", client.ok(&["why", id]));
+    assert!(
+        rollout["state"] == expected || rollout["wait_code"] == expected,
+        "not {expected}: {}",
+        client.ok(&["why", id])
+    );
     rollout
 }
 
 /// The number of targets that a rollout or one of its waves has assigned its release.
 fn changed(of: &Value) -> u64 {
-    ["changing", "healthy", "failed", "reverting", "restored"].iter().map(|state| of["counts"][state].as_u64().unwrap()).sum()
+    ["changing", "healthy", "failed", "reverting", "restored"]
+        .iter()
+        .map(|state| of["counts"][state].as_u64().unwrap())
+        .sum()
 }
 
 /// Runs `swell` with a developer's token. Returns its status and all that it said.
@@ -155,7 +186,13 @@ fn failing_migration_changes_no_target_and_a_command_gets_the_release_and_a_term
     let (dev, ledger) = (dev_with_production(1), Ledger::start());
     let shop = Project::create(&dev, "shop");
     let with_input = |arguments: &[&str], input: &str| {
-        let mut child = dev.command().args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = dev
+            .command()
+            .args(arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         let output = child.wait_with_output().unwrap();
         (output.status.code(), text(&output.stdout))
@@ -171,19 +208,34 @@ fn failing_migration_changes_no_target_and_a_command_gets_the_release_and_a_term
     ledger.next().exit(3);
     assert_eq!(changed(&assert_reaches(&dev, &failing, "rolled-back")), 0);
     for said in [dev.ok(&["why", &failing]), dev.ok(&["task", "logs", "j3"])] {
-        assert!(said.contains("table of ") && said.contains(": 3") && !said.contains("correct-horse"), "{said}");
+        assert!(
+            said.contains("table of ") && said.contains(": 3") && !said.contains("correct-horse"),
+            "{said}"
+        );
     }
 
-    let counted =
-        with_input(&["run", "shop", "--", "sh", "-c", "cat VERSION; wc -c; echo ${#PASSWORD}; exit 4"], &"x".repeat(200_000));
+    let counted = with_input(
+        &["run", "shop", "--", "sh", "-c", "cat VERSION; wc -c; echo ${#PASSWORD}; exit 4"],
+        &"x".repeat(200_000),
+    );
     assert_eq!(counted, (Some(1), "1\n200000\n21\n".to_owned()));
-    let asks = "import getpass; name = input('Name: '); print(name, len(getpass.getpass()), 'created')";
+    let asks =
+        "import getpass; name = input('Name: '); print(name, len(getpass.getpass()), 'created')";
     let swell = dev.command();
     let mut typist = Command::new("python3");
-    typist.args(["-c", TYPIST]).arg(swell.get_program()).args(["run", "shop", "--", "python3", "-c", asks]);
-    let typed = typist.envs(swell.get_envs().filter_map(|(name, value)| Some((name, value?)))).output().unwrap();
+    typist
+        .args(["-c", TYPIST])
+        .arg(swell.get_program())
+        .args(["run", "shop", "--", "python3", "-c", asks]);
+    let typed = typist
+        .envs(swell.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .output()
+        .unwrap();
     let screen = text(&typed.stdout);
-    assert!(typed.status.success() && screen.contains("ada 7 created") && !screen.contains("hunter2"), "{screen}");
+    assert!(
+        typed.status.success() && screen.contains("ada 7 created") && !screen.contains("hunter2"),
+        "{screen}"
+    );
     assert!(dev.ok(&["audit"]).contains("task.queued"));
     assert_eq!(as_developer(&dev, "eve", "task logs j5").0, 8);
     ledger.assert_no_call();

@@ -1,4 +1,5 @@
-//! The wall between a developer and the server, from the developer's side: sources, slow fetches, many branches, protected ones.
+//! The wall between a developer and the server, from the developer's side: sources, slow fetches,
+//! many branches, protected ones.
 
 use std::{
     io::Write as _,
@@ -12,14 +13,19 @@ use crate::harness::{Dev, Repo, SWELL, git, isolation_is_here, text};
 
 const FILE: &str = "[package]\nrun = \"touch $OUT/x\"\n";
 
-/// A cluster with the hosted repository and pipeline `shop`, and a work tree without a pipeline file whose remote `swell` it is.
+/// A cluster with the hosted repository and pipeline `shop`, and a work tree without a pipeline
+/// file whose remote `swell` it is.
 fn cluster() -> (Dev, Repo) {
     let dev = Dev::start(1);
     dev.ok(&["repo", "create", "shop"]);
     dev.ok(&["pipeline", "create", "shop", "--repo", "shop"]);
     let repo = Repo::of(dev.folder.path(), "work", tempfile::tempdir().unwrap().path());
     repo.git(&["remote", "add", "swell", &format!("http://{}/git/shop", dev.api)]);
-    let helper = format!("!SWELL_TOKEN={} {SWELL} git-credential --addr http://{}", dev.token("developer"), dev.api);
+    let helper = format!(
+        "!SWELL_TOKEN={} {SWELL} git-credential --addr http://{}",
+        dev.token("developer"),
+        dev.api
+    );
     repo.git(&["config", "credential.helper", &helper]);
     (dev, repo)
 }
@@ -31,7 +37,11 @@ fn url(dev: &Dev, role: &str) -> String {
 #[track_caller]
 fn assert_refused(folder: &Path, arguments: &[&str], why: &str) {
     let output = git(folder, arguments);
-    assert!(!output.status.success() && text(&output.stderr).contains(why), "{}", text(&output.stderr));
+    assert!(
+        !output.status.success() && text(&output.stderr).contains(why),
+        "{}",
+        text(&output.stderr)
+    );
 }
 
 /// Waits for the status of the answer, which git sends before it reads the request's body.
@@ -59,7 +69,8 @@ fn hostile_sources_and_slow_fetches_harm_nobody() {
         let said = dev.fails(&["pipeline", "create", "x", "--url", source], 2);
         assert!(said.contains(why) && !said.contains("hunter2"), "{said}");
     }
-    let found = Command::new("grep").args(["-rl", "hunter2"]).arg(dev.folder.path()).output().unwrap();
+    let found =
+        Command::new("grep").args(["-rl", "hunter2"]).arg(dev.folder.path()).output().unwrap();
     assert_eq!(text(&found.stdout), "", "the password was kept");
 
     let request = format!(
@@ -81,7 +92,9 @@ fn hostile_sources_and_slow_fetches_harm_nobody() {
     assert!((1..=20).contains(&share), "{share}");
     repo.git(&["push", "swell", "main"]);
     repo.git(&["fetch", "swell"]);
-    let of = |pid: &i32, file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let of = |pid: &i32, file: &str| {
+        std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
+    };
     let serving = || {
         let is_ours = |pid: &i32| of(pid, "environ").contains(&*dev.data().to_string_lossy());
         dev.processes(&["upload-pack"]).into_iter().filter(is_ours).collect::<Vec<_>>()
@@ -89,7 +102,9 @@ fn hostile_sources_and_slow_fetches_harm_nobody() {
     dev.wait_until("git serves the viewer's share", |_| serving().len() == share);
     let status = of(&serving()[0], "status");
     assert!(
-        ["Uid:\t65530\t65530\t65530", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1"].iter().all(|line| status.contains(line)),
+        ["Uid:\t65530\t65530\t65530", "CapPrm:\t0000000000000000", "NoNewPrivs:\t1"]
+            .iter()
+            .all(|line| status.contains(line)),
         "{status}"
     );
     drop(slow);
@@ -104,15 +119,28 @@ fn pusher_is_told_of_shallow_skipped_and_protected_branches() {
     let (dev, repo) = cluster();
     repo.commit("second");
     repo.git(&["clone", "--depth=1", "--no-local", ".", "../shallow"]);
-    assert_refused(&dev.folder.path().join("shallow"), &["push", &url(&dev, "developer"), "main"], "git fetch --unshallow");
+    assert_refused(
+        &dev.folder.path().join("shallow"),
+        &["push", &url(&dev, "developer"), "main"],
+        "git fetch --unshallow",
+    );
 
     repo.git(&["push", "swell", "main", "main:release/1", "main:topic"]);
-    dev.wait_until("the skipped push shows", |dev| dev.ok(&["status", "shop"]).contains("does not have the pipeline file"));
+    dev.wait_until("the skipped push shows", |dev| {
+        dev.ok(&["status", "shop"]).contains("does not have the pipeline file")
+    });
 
     let as_developer = |verb| {
-        dev.command().env("SWELL_TOKEN", dev.token("developer")).args(["repo", verb, "shop", "release/*"]).output().unwrap()
+        dev.command()
+            .env("SWELL_TOKEN", dev.token("developer"))
+            .args(["repo", verb, "shop", "release/*"])
+            .output()
+            .unwrap()
     };
-    assert_eq!(["protect", "unprotect"].map(|verb| as_developer(verb).status.code()), [Some(0), Some(8)]);
+    assert_eq!(
+        ["protect", "unprotect"].map(|verb| as_developer(verb).status.code()),
+        [Some(0), Some(8)]
+    );
     repo.commit("third");
     repo.git(&["push", "swell", "main", "+main~2:topic"]);
     let before = repo.git(&["ls-remote", "swell"]);
@@ -123,7 +151,11 @@ fn pusher_is_told_of_shallow_skipped_and_protected_branches() {
 
     let orphan = repo.git(&["commit-tree", "main^{tree}", "-m", "forged"]).trim().to_owned();
     repo.git(&["replace", "--graft", &orphan, "main"]);
-    assert_refused(&repo.path, &["push", "swell", &format!("refs/replace/{orphan}")], "is not kept here");
+    assert_refused(
+        &repo.path,
+        &["push", "swell", &format!("refs/replace/{orphan}")],
+        "is not kept here",
+    );
     assert_refused(&repo.path, &["push", "swell", &format!("+{orphan}:main")], "is protected");
 
     for branch in ["main", "release/*"] {
@@ -140,28 +172,54 @@ fn default_branch_is_built_before_500_that_were_pushed_earlier() {
     }
     let (dev, repo) = cluster();
     let main = repo.write("swell.toml", FILE).commit("build");
-    let branch = |number| format!("commit refs/heads/b{number}\ncommitter A <a@x> {number} +0000\ndata 0\nfrom {main}\n\n");
-    let mut import =
-        Command::new("git").args(["fast-import", "--quiet"]).current_dir(&repo.path).stdin(Stdio::piped()).spawn().unwrap();
-    import.stdin.take().unwrap().write_all((0..500).map(branch).collect::<String>().as_bytes()).unwrap();
+    let branch = |number| {
+        format!(
+            "commit refs/heads/b{number}\ncommitter A <a@x> {number} +0000\ndata 0\nfrom {main}\n\n"
+        )
+    };
+    let mut import = Command::new("git")
+        .args(["fast-import", "--quiet"])
+        .current_dir(&repo.path)
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    import
+        .stdin
+        .take()
+        .unwrap()
+        .write_all((0..500).map(branch).collect::<String>().as_bytes())
+        .unwrap();
     assert!(import.wait().unwrap().success());
     repo.git(&["push", "--quiet", "swell", "refs/heads/b*:refs/heads/b*"]);
     dev.newest_build("shop", 10);
     repo.git(&["push", "--quiet", "swell", "main"]);
 
-    let builds = || dev.get("/v1/builds?pipeline=shop&limit=500")["items"].as_array().unwrap().clone();
+    let builds =
+        || dev.get("/v1/builds?pipeline=shop&limit=500")["items"].as_array().unwrap().clone();
     let mut id = None;
     dev.wait_until("main has a build", |_| {
-        id = builds().iter().find(|build| build["commit"] == main).map(|build| build["id"].as_str().unwrap().to_owned());
+        id = builds()
+            .iter()
+            .find(|build| build["commit"] == main)
+            .map(|build| build["id"].as_str().unwrap().to_owned());
         id.is_some()
     });
     let built = dev.ended_build(&id.unwrap());
     assert_eq!(built["state"], "ready-to-deploy", "{built:#}");
     let pushed = dev.get("/v1/repositories/shop")["refs"][500]["moved_at"].as_u64().unwrap();
-    let (queued, ended) = (built["created_at"].as_u64().unwrap(), built["ended_at"].as_u64().unwrap());
-    eprintln!("main was queued {} ms and built {} ms after its push", queued - pushed, ended - pushed);
+    let (queued, ended) =
+        (built["created_at"].as_u64().unwrap(), built["ended_at"].as_u64().unwrap());
+    eprintln!(
+        "main was queued {} ms and built {} ms after its push",
+        queued - pushed,
+        ended - pushed
+    );
     let between = |time: &str, from, to| {
-        builds().iter().filter_map(|build| build[time].as_u64()).filter(|at| from < *at && *at < to).count()
+        builds()
+            .iter()
+            .filter_map(|build| build[time].as_u64())
+            .filter(|at| from < *at && *at < to)
+            .count()
     };
     // The one that was under way, and one that was being decided on.
     assert!(between("created_at", pushed, queued) <= 2 && between("ended_at", queued, ended) <= 2);

@@ -1,4 +1,5 @@
-//! Somebody who has broken out of a build and holds the runner's token: gets the attempts of that runner, and nothing else.
+//! Somebody who has broken out of a build and holds the runner's token: gets the attempts of that
+//! runner, and nothing else.
 
 use reqwest::Method;
 use serde_json::Value;
@@ -11,7 +12,9 @@ use swell_model::{
     build::{
         AttemptEnd, Build, Phase, PhaseRecord, Resources,
         cache::{Lookup, NewCache, Offer},
-        messages::{RUNNER_HEARTBEAT_EVERY, RunnerRefusal, RunnerStatus, RunnerToServer, ServerToRunner},
+        messages::{
+            RUNNER_HEARTBEAT_EVERY, RunnerRefusal, RunnerStatus, RunnerToServer, ServerToRunner,
+        },
         report::{AttemptReport, REPORT_BYTES_MAX},
     },
     command::{BuildAction, StoredArtifact},
@@ -47,7 +50,10 @@ impl Intruder {
     fn hello(&self, version: u16) -> (Session<ServerToRunner, RunnerToServer>, ServerToRunner) {
         self.runtime.block_on(async {
             let client = Client { step_timeout: WAIT_MAX, ..Client::RUNNER };
-            let mut session = Session::connect(&client, &self.server, &Credential::Token(self.token.clone())).await.unwrap();
+            let mut session =
+                Session::connect(&client, &self.server, &Credential::Token(self.token.clone()))
+                    .await
+                    .unwrap();
             let resources = Resources { cpu_millis: 1_000_000, memory: ByteSize(1 << 40) };
             session.send(&RunnerToServer::Hello { version, info: resources.into() }).await.unwrap();
             let frame = session.receive().await.unwrap();
@@ -56,16 +62,24 @@ impl Intruder {
         })
     }
 
-    /// Offers to work, and claims the first attempt of the first build from now on. Returns that build once it is assigned.
+    /// Offers to work, and claims the first attempt of the first build from now on. Returns that
+    /// build once it is assigned.
     fn take_build(&self) -> Build {
-        let ((mut session, _), (assign, mut assigned)) = (self.hello(PROTOCOL_VERSION), watch::channel(None));
+        let ((mut session, _), (assign, mut assigned)) =
+            (self.hello(PROTOCOL_VERSION), watch::channel(None));
         self.runtime.spawn(async move {
-            let heartbeat = RunnerToServer::Heartbeat(RunnerStatus { attempts: [(BuildId(1), 1)].into(), accepts_work: true });
+            let heartbeat = RunnerToServer::Heartbeat(RunnerStatus {
+                attempts: [(BuildId(1), 1)].into(),
+                accepts_work: true,
+            });
             while session.send(&heartbeat).await.is_ok() {
-                while let Ok(frame) = timeout(RUNNER_HEARTBEAT_EVERY.as_duration(), session.receive()).await {
+                while let Ok(frame) =
+                    timeout(RUNNER_HEARTBEAT_EVERY.as_duration(), session.receive()).await
+                {
                     let Ok(frame) = frame else { return };
                     if let ServerToRunner::Assignments(mut all) = session.decode(&frame).unwrap() {
-                        // As a runner does: the server passed over the claim that came before the assignment.
+                        // As a runner does: the server passed over the claim that came before the
+                        // assignment.
                         if session.send(&heartbeat).await.is_err() {
                             return;
                         }
@@ -74,14 +88,18 @@ impl Intruder {
                 }
             }
         });
-        let first = async { timeout(WAIT_MAX, assigned.wait_for(Option::is_some)).await.unwrap().unwrap().clone() };
+        let first = async {
+            timeout(WAIT_MAX, assigned.wait_for(Option::is_some)).await.unwrap().unwrap().clone()
+        };
         self.runtime.block_on(first).unwrap().build
     }
 
     /// The code of the problem that a request gets, or [`ACCEPTED`].
     fn ask(&self, method: Method, path: &str, body: Vec<u8>) -> String {
         self.runtime.block_on(async {
-            let request = reqwest::Client::new().request(method, format!("http://{}{path}", self.server)).timeout(WAIT_MAX);
+            let request = reqwest::Client::new()
+                .request(method, format!("http://{}{path}", self.server))
+                .timeout(WAIT_MAX);
             let answer = request.bearer_auth(&self.token).body(body).send().await.unwrap();
             if answer.status().is_success() {
                 return ACCEPTED.to_owned();
@@ -91,7 +109,11 @@ impl Intruder {
     }
 
     fn git(&self, repository: &str, service: &str) -> String {
-        self.ask(Method::GET, &format!("/git/{repository}/info/refs?service=git-{service}-pack"), Vec::new())
+        self.ask(
+            Method::GET,
+            &format!("/git/{repository}/info/refs?service=git-{service}-pack"),
+            Vec::new(),
+        )
     }
 
     fn post(&self, path: &str, body: Vec<u8>) -> String {
@@ -108,7 +130,8 @@ impl Intruder {
 
     /// Uploads a manifest which says that `build` made `packed`.
     fn describe(&self, packed: Packed, build: &Build) -> StoredArtifact {
-        let (digest, size, unpacked_size) = (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
+        let (digest, size, unpacked_size) =
+            (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
         let origin = Origin {
             pipeline: build.pipeline.clone(),
             build: Some(build.id),
@@ -119,12 +142,22 @@ impl Intruder {
         };
         let manifest = Manifest::new(packed, origin).to_bytes();
         assert_eq!(self.upload("manifest", &manifest), ACCEPTED);
-        StoredArtifact { digest, size, unpacked_size, manifest: Digest::of(&manifest), lost_manifest: None, provenance: None }
+        StoredArtifact {
+            digest,
+            size,
+            unpacked_size,
+            manifest: Digest::of(&manifest),
+            lost_manifest: None,
+            provenance: None,
+        }
     }
 
     #[track_caller]
     fn assert_shut_out(&self, code: &str) {
-        assert_eq!(self.report(&AttemptReport::Ended { end: AttemptEnd::Canceled, log: None }), code);
+        assert_eq!(
+            self.report(&AttemptReport::Ended { end: AttemptEnd::Canceled, log: None }),
+            code
+        );
         assert_eq!(self.upload("log", b"forged"), code);
         let layer = format!("layers/{0}/{0}/0", Digest::default());
         assert_eq!([self.post("images/os", Vec::new()), self.post(&layer, Vec::new())], [code; 2]);
@@ -138,7 +171,8 @@ fn token_of_a_runner_reaches_only_its_own_attempts_and_only_while_they_are_live(
         return;
     }
     let dev = Dev::start(1);
-    let [owner, other] = ["owner", "other"].map(|name| Intruder::new(&dev, dev.create_token(&[name, "--role", "runner"])));
+    let [owner, other] = ["owner", "other"]
+        .map(|name| Intruder::new(&dev, dev.create_token(&[name, "--role", "runner"])));
     dev.ok(&["repo", "create", "secret"]);
     push_build(&dev, "shop", TOO_LARGE_FOR_DEV);
     let build = owner.take_build();
@@ -146,28 +180,48 @@ fn token_of_a_runner_reaches_only_its_own_attempts_and_only_while_they_are_live(
     assert_eq!(owner.report(&AttemptReport::Acknowledged { unisolated: None }), ACCEPTED);
 
     assert_eq!(owner.hello(PROTOCOL_VERSION).1, ServerToRunner::Refused(RunnerRefusal::NameInUse));
-    assert_eq!(other.hello(0).1, ServerToRunner::Refused(RunnerRefusal::Version { server: PROTOCOL_VERSION }));
+    assert_eq!(
+        other.hello(0).1,
+        ServerToRunner::Refused(RunnerRefusal::Version { server: PROTOCOL_VERSION })
+    );
     assert_eq!(other.hello(PROTOCOL_VERSION).1, ServerToRunner::Assignments(Vec::new()));
     other.assert_shut_out("stale_attempt");
-    Intruder::new(&dev, dev.create_token(&["owner", "--role", "admin"])).assert_shut_out("forbidden");
+    Intruder::new(&dev, dev.create_token(&["owner", "--role", "admin"]))
+        .assert_shut_out("forbidden");
 
     assert_eq!(owner.git("shop", "upload"), ACCEPTED);
-    assert_eq!([other.git("shop", "upload"), owner.git("secret", "upload"), owner.git("shop", "receive")], ["forbidden"; 3]);
-    let command = rmp_serde::to_vec_named(&BuildAction::Cancel { build: build.id, why: None }).unwrap();
-    assert_eq!([owner.post("reports", command), owner.post("reports", vec![0; REPORT_BYTES_MAX + 1])], ["invalid"; 2]);
+    assert_eq!(
+        [other.git("shop", "upload"), owner.git("secret", "upload"), owner.git("shop", "receive")],
+        ["forbidden"; 3]
+    );
+    let command =
+        rmp_serde::to_vec_named(&BuildAction::Cancel { build: build.id, why: None }).unwrap();
+    assert_eq!(
+        [owner.post("reports", command), owner.post("reports", vec![0; REPORT_BYTES_MAX + 1])],
+        ["invalid"; 2]
+    );
 
     reach_for_content_through_a_cache(&owner);
     let artifact = succeed_after_forgeries(&owner, &build);
     assert_eq!(dev.ended_build("b1")["artifact"], artifact.to_string());
     owner.assert_shut_out("stale_attempt");
     assert_eq!(owner.git("shop", "upload"), "forbidden");
-    for path in ["/v1/builds", "/v1/builds/b1/log", "/v1/agents/session", &format!("/v1/artifacts/{artifact}/content")] {
+    for path in [
+        "/v1/builds",
+        "/v1/builds/b1/log",
+        "/v1/agents/session",
+        &format!("/v1/artifacts/{artifact}/content"),
+    ] {
         assert_eq!(owner.ask(Method::GET, path, Vec::new()), "forbidden", "{path}");
     }
     for path in ["/v1/blobs", "/v1/rollouts", "/v1/pipelines/shop/artifacts"] {
         assert_eq!(owner.ask(Method::POST, path, Vec::new()), "forbidden", "{path}");
     }
-    assert_eq!(dev.try_get(&format!("/v1/blobs/{}", Digest::of(b"forged"))), None, "nothing that was refused is stored");
+    assert_eq!(
+        dev.try_get(&format!("/v1/blobs/{}", Digest::of(b"forged"))),
+        None,
+        "nothing that was refused is stored"
+    );
 }
 
 /// Tries to read an object that is no part of the pipeline's caches, and to list it in one.
@@ -175,47 +229,103 @@ fn reach_for_content_through_a_cache(intruder: &Intruder) {
     let foreign = [header(Digest::of(b"another pipeline")), b"private".to_vec()].concat();
     assert_eq!(intruder.upload("log", &foreign), ACCEPTED);
     let offer: Offer = intruder.runtime.block_on(async {
-        let lookup = rmp_serde::to_vec(&Lookup { inputs: Digest::default(), caches: Vec::new() }).unwrap();
-        let request = reqwest::Client::new().post(format!("http://{}/v1/attempts/b1/1/caches/lookup", intruder.server));
-        let answer = request.timeout(WAIT_MAX).bearer_auth(&intruder.token).body(lookup).send().await.unwrap();
+        let lookup =
+            rmp_serde::to_vec(&Lookup { inputs: Digest::default(), caches: Vec::new() }).unwrap();
+        let request = reqwest::Client::new()
+            .post(format!("http://{}/v1/attempts/b1/1/caches/lookup", intruder.server));
+        let answer = request
+            .timeout(WAIT_MAX)
+            .bearer_auth(&intruder.token)
+            .body(lookup)
+            .send()
+            .await
+            .unwrap();
         rmp_serde::from_slice(&answer.bytes().await.unwrap()).unwrap()
     });
-    let index = CacheIndex { disk_bytes: 1, chunks: vec![Digest::of(&foreign)] }.to_object(offer.owner).unwrap();
-    assert_eq!([&index, &foreign].map(|object| intruder.post("caches/put", object.clone())), [ACCEPTED, "cache_refused"]);
-    let get = |object: &[u8]| intruder.post("caches/get", rmp_serde::to_vec(&Digest::of(object)).unwrap());
-    assert_eq!([get(&index), get(&foreign), get(b"never stored")], [ACCEPTED, "no_content", "no_content"]);
+    let index = CacheIndex { disk_bytes: 1, chunks: vec![Digest::of(&foreign)] }
+        .to_object(offer.owner)
+        .unwrap();
+    assert_eq!(
+        [&index, &foreign].map(|object| intruder.post("caches/put", object.clone())),
+        [ACCEPTED, "cache_refused"]
+    );
+    let get = |object: &[u8]| {
+        intruder.post("caches/get", rmp_serde::to_vec(&Digest::of(object)).unwrap())
+    };
+    assert_eq!(
+        [get(&index), get(&foreign), get(b"never stored")],
+        [ACCEPTED, "no_content", "no_content"]
+    );
     let cache = NewCache { key: Default::default(), index: Digest::of(&index) };
     assert_eq!(intruder.post("caches/save", rmp_serde::to_vec(&cache).unwrap()), "cache_refused");
-    assert_eq!(intruder.report(&AttemptReport::Ended { end: AttemptEnd::Succeeded, log: None }), "invalid");
+    assert_eq!(
+        intruder.report(&AttemptReport::Ended { end: AttemptEnd::Succeeded, log: None }),
+        "invalid"
+    );
 }
 
 /// Tries to make a release of what is none, then makes a real one. Returns its artifact.
 fn succeed_after_forgeries(owner: &Intruder, build: &Build) -> Digest {
     for phase in Phase::ALL {
         let (started_at, skipped) = (Timestamp(0), false);
-        let record =
-            PhaseRecord { phase, started_at, ended_at: None, skipped, exit_code: None, memory_peak: None, cpu_time: None };
+        let record = PhaseRecord {
+            phase,
+            started_at,
+            ended_at: None,
+            skipped,
+            exit_code: None,
+            memory_peak: None,
+            cpu_time: None,
+        };
         assert_eq!(owner.report(&AttemptReport::Phase(record)), ACCEPTED);
     }
-    let succeed = |artifact, file: &str| owner.report(&AttemptReport::Succeeded { artifact, file: file.into(), log: None });
+    let succeed = |artifact, file: &str| {
+        owner.report(&AttemptReport::Succeeded { artifact, file: file.into(), log: None })
+    };
     let (mut archive, file) = (Vec::new(), "[package]\nrun = 'true'");
     let packed = pack(&example("hello"), &mut archive, PackOptions { mtime_secs: 0 }).unwrap();
     let artifact = owner.describe(packed.clone(), build);
 
-    assert_eq!(owner.post(&format!("uploads/artifact/{}", packed.digest), b"forged".to_vec()), "broken_upload");
-    assert_eq!(owner.ask(Method::GET, &format!("/v1/attempts/b1/1/uploads/artifact/{}", packed.digest), Vec::new()), ACCEPTED);
-    assert_eq!(owner.post(&format!("uploads/artifact/{}?offset=1", packed.digest), Vec::new()), "upload_conflict");
-    assert_eq!(owner.post(&format!("uploads/artifact/{}?offset={}", packed.digest, u64::MAX), Vec::new()), "too_large");
+    assert_eq!(
+        owner.post(&format!("uploads/artifact/{}", packed.digest), b"forged".to_vec()),
+        "broken_upload"
+    );
+    assert_eq!(
+        owner.ask(
+            Method::GET,
+            &format!("/v1/attempts/b1/1/uploads/artifact/{}", packed.digest),
+            Vec::new()
+        ),
+        ACCEPTED
+    );
+    assert_eq!(
+        owner.post(&format!("uploads/artifact/{}?offset=1", packed.digest), Vec::new()),
+        "upload_conflict"
+    );
+    assert_eq!(
+        owner.post(&format!("uploads/artifact/{}?offset={}", packed.digest, u64::MAX), Vec::new()),
+        "too_large"
+    );
     assert_eq!(owner.upload("manifest", &vec![0; MANIFEST_BYTES_MAX + 1]), "too_large");
     assert_eq!(succeed(artifact.clone(), file), "wrong_artifact", "it is not stored");
-    assert_eq!(owner.post(&format!("layers/{0}/{0}/0", artifact.manifest), Vec::new()), "not_found", "it is no layer");
+    assert_eq!(
+        owner.post(&format!("layers/{0}/{0}/0", artifact.manifest), Vec::new()),
+        "not_found",
+        "it is no layer"
+    );
     let bundle = b"# v2 git bundle";
-    assert_eq!([owner.upload("artifact", &archive), owner.upload("artifact", bundle)], [ACCEPTED; 2]);
+    assert_eq!(
+        [owner.upload("artifact", &archive), owner.upload("artifact", bundle)],
+        [ACCEPTED; 2]
+    );
     for forged in [
         StoredArtifact { size: ByteSize(1), ..artifact.clone() },
         StoredArtifact { manifest: packed.digest, ..artifact.clone() },
         owner.describe(packed.clone(), &Build { id: BuildId(2), ..build.clone() }),
-        owner.describe(Packed { digest: Digest::of(bundle), size: bundle.len() as u64, ..packed.clone() }, build),
+        owner.describe(
+            Packed { digest: Digest::of(bundle), size: bundle.len() as u64, ..packed.clone() },
+            build,
+        ),
     ] {
         assert_eq!(succeed(forged.clone(), file), "wrong_artifact", "{forged:?}");
     }

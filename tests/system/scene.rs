@@ -1,4 +1,5 @@
-//! What fault tests disturb: several pipelines at work on one fleet, while users ask for all their pages.
+//! What fault tests disturb: several pipelines at work on one fleet, while users ask for all their
+//! pages.
 
 use crate::{
     faults::Ledger,
@@ -23,7 +24,8 @@ impl Scene {
         let dev = Dev::start_under(3, conditions);
         dev.ok(&["env", "create", "production"]);
         let spare = SpareGateway::start(&dev);
-        let pushers = (1..=pipelines).map(|number| Pusher::new(&dev, &format!("shop-{number}"))).collect();
+        let pushers =
+            (1..=pipelines).map(|number| Pusher::new(&dev, &format!("shop-{number}"))).collect();
         let mut scene = Self { dev, spare, pushers, users: None, ledger: Ledger::of(kinds) };
         scene.push(0, pipelines, |_, _, _| ());
         let hosts: Vec<String> = scene.pushers.iter().map(|pusher| pusher.host.clone()).collect();
@@ -31,15 +33,24 @@ impl Scene {
         scene
     }
 
-    /// Pushes to as many pipelines as there are `seeds`, at once, while `disturb` does its work. Every push must come to its right ending,
-    /// and no user notice anything.
+    /// Pushes to as many pipelines as there are `seeds`, at once, while `disturb` does its work.
+    /// Every push must come to its right ending, and no user notice anything.
     #[track_caller]
-    pub fn push_each(&mut self, seeds: std::ops::Range<u64>, disturb: impl FnOnce(&Dev, &mut SpareGateway, &mut Ledger)) {
+    pub fn push_each(
+        &mut self,
+        seeds: std::ops::Range<u64>,
+        disturb: impl FnOnce(&Dev, &mut SpareGateway, &mut Ledger),
+    ) {
         self.push(seeds.start, seeds.count(), disturb);
     }
 
     #[track_caller]
-    fn push(&mut self, first: u64, count: usize, disturb: impl FnOnce(&Dev, &mut SpareGateway, &mut Ledger)) {
+    fn push(
+        &mut self,
+        first: u64,
+        count: usize,
+        disturb: impl FnOnce(&Dev, &mut SpareGateway, &mut Ledger),
+    ) {
         let Self { dev, spare, pushers, users, ledger } = self;
         let dev = &*dev;
         std::thread::scope(|scope| {
@@ -57,11 +68,15 @@ impl Scene {
             ledger.users_met(&met);
             let (requests, failures) = (met.requests(), met.failures.len());
             let first_ones = &met.failures[..failures.min(20)];
-            assert_eq!(failures, 0, "seeds from {first}: of {requests} requests, these failed first: {first_ones:#?}");
+            assert_eq!(
+                failures, 0,
+                "seeds from {first}: of {requests} requests, these failed first: {first_ones:#?}"
+            );
         }
     }
 
-    /// Stops everything; nothing may be left behind, and nothing that was to be injected be missing.
+    /// Stops everything; nothing may be left behind, and nothing that was to be injected be
+    /// missing.
     #[track_caller]
     pub fn finish(mut self) {
         if let Some(users) = self.users.take() {

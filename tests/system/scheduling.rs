@@ -1,4 +1,5 @@
-//! When and where builds run: priorities, labels, drains, pools, cron, dependencies in a monorepo, and verification on a second runner.
+//! When and where builds run: priorities, labels, drains, pools, cron, dependencies in a monorepo,
+//! and verification on a second runner.
 
 use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt as _};
 
@@ -26,7 +27,9 @@ run = "cp probe machine $OUT; mkdir $OUT/many; cd $OUT/many; seq 50 | shuf | xar
 
 /// A pipeline file whose artifact is the output of `command`.
 fn file(head: &str, command: &str) -> String {
-    format!("{head}\n[build]\ncpu = 1\nmemory = '128MiB'\n[package]\nrun = '{command} > $OUT/result'\n")
+    format!(
+        "{head}\n[build]\ncpu = 1\nmemory = '128MiB'\n[package]\nrun = '{command} > $OUT/result'\n"
+    )
 }
 
 /// The repository `code` with pipelines, each with the file `NAME.toml`.
@@ -34,19 +37,32 @@ fn monorepo(client: &Client, pipelines: &[(&str, String)]) -> Repo {
     client.ok(&["repo", "create", "code"]);
     let repo = Repo::of(client.folder.path(), "code", &example("hello"));
     for (name, content) in pipelines {
-        client.ok(&["pipeline", "create", name, "--repo", "code", "--file", &format!("{name}.toml")]);
+        client.ok(&[
+            "pipeline",
+            "create",
+            name,
+            "--repo",
+            "code",
+            "--file",
+            &format!("{name}.toml"),
+        ]);
         repo.write(&format!("{name}.toml"), content);
     }
     repo
 }
 
 fn builds(client: &Client, pipeline: &str) -> Vec<Value> {
-    client.get(&format!("/v1/builds?pipeline={pipeline}&limit=500"))["items"].as_array().unwrap().clone()
+    client.get(&format!("/v1/builds?pipeline={pipeline}&limit=500"))["items"]
+        .as_array()
+        .unwrap()
+        .clone()
 }
 
 #[track_caller]
 fn wait_for(client: &Client, path: &str, field: &str, value: &str) {
-    client.wait_until(&format!("{field} of {path} is {value}"), |_| client.get(&format!("/v1/{path}"))[field] == value);
+    client.wait_until(&format!("{field} of {path} is {value}"), |_| {
+        client.get(&format!("/v1/{path}"))[field] == value
+    });
 }
 
 #[test]
@@ -56,18 +72,35 @@ fn second_runner_reproduces_an_artifact_or_says_that_it_differs_and_dependents_a
     }
     let servers = Servers::start(Setup { servers: 1, runners: 2, ..Setup::default() });
     let client = servers.at(1);
-    let random = file("paths = ['dice.toml']\ndepends_on = ['money.toml']", "head -c 16 /dev/urandom");
-    let repo = monorepo(&client, &[("shop", format!("paths = ['shop.toml']{REPRODUCIBLE}")), ("dice", random)]);
-    repo.write("money.toml", "paths = ['money/**']\ndepends_on = ['base.toml']").write("base.toml", "paths = ['base/**']");
+    let random =
+        file("paths = ['dice.toml']\ndepends_on = ['money.toml']", "head -c 16 /dev/urandom");
+    let repo = monorepo(
+        &client,
+        &[("shop", format!("paths = ['shop.toml']{REPRODUCIBLE}")), ("dice", random)],
+    );
+    repo.write("money.toml", "paths = ['money/**']\ndepends_on = ['base.toml']")
+        .write("base.toml", "paths = ['base/**']");
     repo.commit("two pipelines");
     repo.push(&client, "code");
-    let [first, rolled] = ["shop", "dice"].map(|pipeline| assert_built_once(&client, &client.newest_build(pipeline, 0)));
-    ["runners/runner-1", "runners/runner-2"].iter().for_each(|runner| wait_for(&client, runner, "state", "ready"));
+    let [first, rolled] = ["shop", "dice"]
+        .map(|pipeline| assert_built_once(&client, &client.newest_build(pipeline, 0)));
+    ["runners/runner-1", "runners/runner-2"]
+        .iter()
+        .for_each(|runner| wait_for(&client, runner, "state", "ready"));
 
     let differs = client.swell(&["build", "dice", "--verify"]);
-    assert!(differs.status.code() == Some(1) && text(&differs.stdout).contains("not reproducible"), "{differs:?}");
-    assert!(client.ok(&["why", &client.newest_build("dice", 1)]).contains(rolled["artifact"].as_str().unwrap()));
-    client.wait_until("a second has passed", |_| swell_system::clock::unix_ms() > first["ended_at"].as_u64().unwrap() + 1000);
+    assert!(
+        differs.status.code() == Some(1) && text(&differs.stdout).contains("not reproducible"),
+        "{differs:?}"
+    );
+    assert!(
+        client
+            .ok(&["why", &client.newest_build("dice", 1)])
+            .contains(rolled["artifact"].as_str().unwrap())
+    );
+    client.wait_until("a second has passed", |_| {
+        swell_system::clock::unix_ms() > first["ended_at"].as_u64().unwrap() + 1000
+    });
     let said = client.ok(&["build", "shop", "--verify"]);
     assert!(said.contains("passed: reproducible"), "{said}");
     let second = client.ended_build(&client.newest_build("shop", 1));
@@ -78,11 +111,17 @@ fn second_runner_reproduces_an_artifact_or_says_that_it_differs_and_dependents_a
     repo.write("base/lib.c", "").commit("change the dependency of a dependency");
     repo.push(&client, "code");
     let dependent = assert_built_once(&client, &client.newest_build("dice", 2));
-    assert_eq!(dependent["attempts"][0]["runner"], last["attempts"][0]["runner"], "it goes where the caches are");
+    assert_eq!(
+        dependent["attempts"][0]["runner"], last["attempts"][0]["runner"],
+        "it goes where the caches are"
+    );
     let unrelated = repo.write("README", "").commit("change something else");
     repo.push(&client, "code");
     for (pipeline, count) in [("shop", 2), ("dice", 3)] {
-        let skipped = || client.get(&format!("/v1/pipelines/{pipeline}"))["skipped_pushes"][0]["commit"] == unrelated;
+        let skipped = || {
+            client.get(&format!("/v1/pipelines/{pipeline}"))["skipped_pushes"][0]["commit"]
+                == unrelated
+        };
         client.wait_until("the push is skipped", |_| skipped());
         assert_eq!(builds(&client, pipeline).len(), count);
     }
@@ -99,8 +138,11 @@ fn pool_serves_its_label_with_the_hotfix_first_and_grows_and_shrinks_with_the_qu
     client.ok(&["pipeline", "edit", "early", "--runner-labels", "pool=small,os=linux"]);
     client.ok(&["pipeline", "edit", "urgent", "--runner-labels", "pool=small", "--hotfix", "ma*"]);
     for flag in ["--hotfix=*", "--runner-labels"] {
-        let edit =
-            client.command().env("SWELL_TOKEN", client.token("developer")).args(["pipeline", "edit", "early", flag]).output();
+        let edit = client
+            .command()
+            .env("SWELL_TOKEN", client.token("developer"))
+            .args(["pipeline", "edit", "early", flag])
+            .output();
         assert_eq!(edit.unwrap().status.code(), Some(8), "{flag} takes an admin");
     }
     repo.git(&["add", "early.toml"]);
@@ -112,7 +154,13 @@ fn pool_serves_its_label_with_the_hotfix_first_and_grows_and_shrinks_with_the_qu
     repo.push(&client, "code");
     let urgent = client.newest_build("urgent", 0);
     wait_for(&client, &format!("builds/{urgent}"), "wait_code", "no-matching-runner");
-    assert!(client.get("/metrics").as_str().unwrap().contains("swell_build_cpus{what=\"demanded\"} 2\n"));
+    assert!(
+        client
+            .get("/metrics")
+            .as_str()
+            .unwrap()
+            .contains("swell_build_cpus{what=\"demanded\"} 2\n")
+    );
 
     let hook = client.folder.path().join("scale");
     fs::write(&hook, "#!/bin/sh\necho $SWELL_NAME $* >> $0.calls\n").unwrap();
@@ -120,7 +168,10 @@ fn pool_serves_its_label_with_the_hotfix_first_and_grows_and_shrinks_with_the_qu
     let calls = || fs::read_to_string(hook.with_extension("calls")).unwrap_or_default();
     let token = servers.join_token(&["--role", "runner", "--uses", "2", "--label", "pool=small"]);
     let start = |name: &str| {
-        let mut runner = servers.command(name, &["runner", "--config=/dev/null", "--join", &token, "--cpu=1", "--scale-idle=3s"]);
+        let mut runner = servers.command(
+            name,
+            &["runner", "--config=/dev/null", "--join", &token, "--cpu=1", "--scale-idle=3s"],
+        );
         runner.arg("--scale-hook").arg(&hook);
         servers.spawn(name, runner);
     };
@@ -139,7 +190,14 @@ fn pool_serves_its_label_with_the_hotfix_first_and_grows_and_shrinks_with_the_qu
     assert!(client.fails(&["runner", "rm", "small-1"], 7).contains("swell runner drain small-1"));
     client.swell(&["abort", &urgent]);
     assert!(client.ok(&["runner", "drain", "small-1"]).contains("drained"));
-    client.ok(&["build", "early", "--again", "--detach", "--commit", repo.git(&["rev-parse", "HEAD^"]).trim()]);
+    client.ok(&[
+        "build",
+        "early",
+        "--again",
+        "--detach",
+        "--commit",
+        repo.git(&["rev-parse", "HEAD^"]).trim(),
+    ]);
     let again = client.newest_build("early", 1);
     wait_for(&client, &format!("builds/{again}"), "wait_code", "no-matching-runner");
     client.ok(&["runner", "label", "runner-1", "pool=small"]);
@@ -154,8 +212,20 @@ fn scheduled_times_start_one_build_each_also_across_a_change_of_leader() {
     let leader = servers.leader();
     let client = servers.at(servers.others(leader)[0]);
     monorepo(&client, &[("shop", String::new())]).push_until_taken(&client, "code");
-    assert!(client.fails(&["pipeline", "edit", "shop", "--cron=@daily", "--cron-zone=Europe/Berlim"], 2).contains("time zone"));
-    client.ok(&["pipeline", "edit", "shop", "--cron", "*/2 * * * * *", "--cron-zone", "Asia/Kathmandu"]);
+    assert!(
+        client
+            .fails(&["pipeline", "edit", "shop", "--cron=@daily", "--cron-zone=Europe/Berlim"], 2)
+            .contains("time zone")
+    );
+    client.ok(&[
+        "pipeline",
+        "edit",
+        "shop",
+        "--cron",
+        "*/2 * * * * *",
+        "--cron-zone",
+        "Asia/Kathmandu",
+    ]);
     for count in 0..4 {
         // A build that stayed queued would serve the next time, and hide one that is served twice.
         let id = client.newest_build("shop", count);
@@ -170,8 +240,12 @@ fn scheduled_times_start_one_build_each_also_across_a_change_of_leader() {
     client.ok(&["pipeline", "edit", "shop", "--cron"]);
     assert_eq!(client.get("/v1/pipelines/shop")["scheduling"]["cron"], Value::Null);
     let all = builds(&client, "shop");
-    let times: BTreeSet<u64> = all.iter().map(|build| build["created_at"].as_u64().unwrap() / 2000).collect();
-    assert!(times.len() == all.len() && all.iter().all(|build| build["cause"] == "schedule"), "{all:#?}");
+    let times: BTreeSet<u64> =
+        all.iter().map(|build| build["created_at"].as_u64().unwrap() / 2000).collect();
+    assert!(
+        times.len() == all.len() && all.iter().all(|build| build["cause"] == "schedule"),
+        "{all:#?}"
+    );
 }
 
 #[test]
@@ -190,12 +264,16 @@ fn runner_with_a_full_disk_frees_what_it_can_and_gets_no_build_until_it_has_spac
         fs::write(folder.join("size"), "100000000").unwrap();
     }
     servers.add_runner(1, None);
-    client.wait_until("the runner has joined", |_| client.try_get("/v1/runners/runner-1").is_some());
+    client
+        .wait_until("the runner has joined", |_| client.try_get("/v1/runners/runner-1").is_some());
 
     let id = push_build(&client, "shop", "cpu = 1\nmemory = '128MiB'\nrun = 'true'");
     client.wait_until("the unused cache and layer are removed", |_| {
         let build = client.get(&format!("/v1/builds/{id}"));
-        assert!(build["waits_for"].as_str().is_some_and(|waits| waits.contains("full disk")), "{build:#}");
+        assert!(
+            build["waits_for"].as_str().is_some_and(|waits| waits.contains("full disk")),
+            "{build:#}"
+        );
         unused.iter().all(|folder| !folder.exists())
     });
     assert_eq!(client.get("/v1/runners/runner-1")["state"], "unavailable");
@@ -218,5 +296,9 @@ fn schedule_that_cannot_run_says_why_until_it_works_again() {
     client.newest_build("shop", 0);
     client.wait_until("the reason is gone", |_| !says_why(&["pipeline", "show", "shop"]));
     let events = client.ok(&["--json", "events", "--subject", "pipeline/shop"]);
-    assert_eq!(["actor.failed", "actor.recovered"].map(|kind| events.matches(kind).count()), [1, 1], "{events}");
+    assert_eq!(
+        ["actor.failed", "actor.recovered"].map(|kind| events.matches(kind).count()),
+        [1, 1],
+        "{events}"
+    );
 }

@@ -1,8 +1,8 @@
-//! Several servers for one test, with runners, agents and a gateway that joined over TLS. Each is a process that only the test starts
-//! again. Must not know what is deployed.
+//! Several servers for one test, with runners, agents and a gateway that joined over TLS. Each is a
+//! process that only the test starts again. Must not know what is deployed.
 //!
-//! Servers are numbered from 1 by the test; [`Servers::id`] gives the cluster's id. The others are named `runner-1`, `web-1` and `gateway`.
-//! `KEEP_LOGS=DIR` keeps the whole logs below that folder.
+//! Servers are numbered from 1 by the test; [`Servers::id`] gives the cluster's id. The others are
+//! named `runner-1`, `web-1` and `gateway`. `KEEP_LOGS=DIR` keeps the whole logs below that folder.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +23,8 @@ use crate::{
     links::Links,
 };
 
-/// Ports for the services of each agent. As many before those of the first agent are for servers and the gateway.
+/// Ports for the services of each agent. As many before those of the first agent are for servers
+/// and the gateway.
 const PORTS_EACH: u16 = 100;
 
 /// Five hours and a year, back and ahead.
@@ -51,7 +52,17 @@ pub struct Setup {
 impl Default for Setup {
     fn default() -> Self {
         let (server_config, env) = Default::default();
-        Self { servers: 3, runners: 0, agents: 0, gateway: false, links: false, host: None, disk: None, server_config, env }
+        Self {
+            servers: 3,
+            runners: 0,
+            agents: 0,
+            gateway: false,
+            links: false,
+            host: None,
+            disk: None,
+            server_config,
+            env,
+        }
     }
 }
 
@@ -94,7 +105,8 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Founds a cluster and waits until everybody has joined. With agents it has the environment `production`.
+    /// Founds a cluster and waits until everybody has joined. With agents it has the environment
+    /// `production`.
     pub fn start(setup: Setup) -> Self {
         let (client, links) = (Client::new(free_port(), free_port()), setup.links.then(Links::new));
         let mut servers = Self { client, setup: setup.clone(), processes: Mutex::default(), links };
@@ -131,7 +143,14 @@ impl Servers {
     fn prepare_machine(&self, server: u64) {
         if let Some(size) = self.setup.disk {
             fs::create_dir(self.data(server)).unwrap();
-            mount(&["-t", "tmpfs", "-o", &format!("size={size},mode=700"), "tmpfs", &self.data(server).to_string_lossy()]);
+            mount(&[
+                "-t",
+                "tmpfs",
+                "-o",
+                &format!("size={size},mode=700"),
+                "tmpfs",
+                &self.data(server).to_string_lossy(),
+            ]);
         }
         if let Some(links) = &self.links {
             links.connect(server, self.peer_advertised(server), self.peer(server));
@@ -154,7 +173,8 @@ impl Servers {
         self.wait_ready(server);
     }
 
-    /// Starts `runner-NUMBER`. It is given the address of the server `pinned`, or none but those in its token.
+    /// Starts `runner-NUMBER`. It is given the address of the server `pinned`, or none but those in
+    /// its token.
     pub fn add_runner(&self, number: u16, pinned: Option<u64>) {
         self.add_machine(&format!("runner-{number}"), &["runner"], &[], pinned);
     }
@@ -166,13 +186,27 @@ impl Servers {
 
     /// The same with `labels`, each as `--label=NAME=VALUE`.
     pub fn add_agent_with(&self, number: u16, labels: &[&str], pinned: Option<u64>) {
-        let (name, first, data) = (format!("web-{number}"), self.client.first_port + number * PORTS_EACH, self.client.data());
+        let (name, first, data) = (
+            format!("web-{number}"),
+            self.client.first_port + number * PORTS_EACH,
+            self.client.data(),
+        );
         let ports = format!("--ports={first}-{}", first + PORTS_EACH - 2);
         let peer_port = format!("--peer-port={}", first + PORTS_EACH - 1);
         let service_data = format!("--service-data={}/services/{name}", data.display());
         self.add_machine(
             &name,
-            &[&["agent", &ports, &peer_port, &service_data, &format!("--id-claims={}/ids", data.display())], labels].concat(),
+            &[
+                &[
+                    "agent",
+                    &ports,
+                    &peer_port,
+                    &service_data,
+                    &format!("--id-claims={}/ids", data.display()),
+                ],
+                labels,
+            ]
+            .concat(),
             labels,
             pinned,
         );
@@ -185,7 +219,8 @@ impl Servers {
 
     /// Starts the gateway `name`, which serves all environments at `listen`.
     pub fn add_gateway_at(&self, name: &str, listen: SocketAddr, pinned: Option<u64>) {
-        let arguments = ["gateway", "--all-envs", "--listen", &listen.to_string(), "--admin=127.0.0.1:0"];
+        let arguments =
+            ["gateway", "--all-envs", "--listen", &listen.to_string(), "--admin=127.0.0.1:0"];
         self.add_machine(name, &arguments, &["--all-envs"], pinned);
     }
 
@@ -204,12 +239,20 @@ impl Servers {
         self.at(self.leader()).ok(&[&["cluster", "token"], arguments].concat()).trim().to_owned()
     }
 
-    /// `swell ARGUMENTS --data FOLDER` on the machine of `process`. `CLUSTER_SWELL` names another program for it, such as a release build.
+    /// `swell ARGUMENTS --data FOLDER` on the machine of `process`. `CLUSTER_SWELL` names another
+    /// program for it, such as a release build.
     pub fn command(&self, process: impl Named, arguments: &[&str]) -> Command {
         let mut command = Command::new(std::env::var_os("CLUSTER_SWELL").unwrap_or(SWELL.into()));
-        command.args(arguments).arg("--data").arg(self.data(process)).env("SWELL_CRASH_DIR", self.faults(process));
+        command
+            .args(arguments)
+            .arg("--data")
+            .arg(self.data(process))
+            .env("SWELL_CRASH_DIR", self.faults(process));
         command.env("SWELL_NAME", process.process_name());
-        command.envs(self.setup.env.clone()).current_dir(self.client.folder.path()).stdin(Stdio::null());
+        command
+            .envs(self.setup.env.clone())
+            .current_dir(self.client.folder.path())
+            .stdin(Stdio::null());
         command
     }
 
@@ -218,7 +261,8 @@ impl Servers {
         let mut command = self.command(server, &["server", "--token-rate", "0"]);
         command.arg("--config").arg(self.config_file()).args(self.advertised(server));
         let listen = self.api_at(server, self.setup.host.map(|_| Ipv4Addr::UNSPECIFIED));
-        command.args([format!("--listen={listen}"), format!("--peer-listen={}", self.peer(server))]);
+        command
+            .args([format!("--listen={listen}"), format!("--peer-listen={}", self.peer(server))]);
         command
     }
 
@@ -238,17 +282,23 @@ impl Servers {
     pub fn spawn(&self, process: impl Named, mut command: Command) {
         self.kill(process);
         let name = process.process_name();
-        let child = command.stdout(self.client.open_log(&name)).stderr(self.client.open_log(&name)).spawn().unwrap();
+        let child = command
+            .stdout(self.client.open_log(&name))
+            .stderr(self.client.open_log(&name))
+            .spawn()
+            .unwrap();
         if let (Some(links), Some(server)) = (&self.links, number_of(&name)) {
             links.set_process(server, child.id());
         }
         self.lock().insert(name, Process { command, child, is_paused: false });
     }
 
-    /// Starts `process` again over what it kept, after a kill if it runs. Does not wait: see [`wait_ready`](Self::wait_ready).
+    /// Starts `process` again over what it kept, after a kill if it runs. Does not wait: see
+    /// [`wait_ready`](Self::wait_ready).
     pub fn restart(&self, process: impl Named) {
         self.kill(process);
-        let command = self.with(process, |process| std::mem::replace(&mut process.command, Command::new(SWELL)));
+        let command = self
+            .with(process, |process| std::mem::replace(&mut process.command, Command::new(SWELL)));
         self.spawn(process, command);
     }
 
@@ -307,7 +357,9 @@ impl Servers {
 
     #[track_caller]
     pub fn wait_exit(&self, process: impl Named) -> ExitStatus {
-        self.wait_until(&format!("{} has ended", process.process_name()), |_| self.exit(process).is_some());
+        self.wait_until(&format!("{} has ended", process.process_name()), |_| {
+            self.exit(process).is_some()
+        });
         self.exit(process).unwrap()
     }
 
@@ -342,7 +394,8 @@ impl Servers {
         self.address(server * 3 + 1 + u64::from(self.links.is_some()))
     }
 
-    /// Outside the kernel's range for outgoing connections, so that none takes the port of a server that is down.
+    /// Outside the kernel's range for outgoing connections, so that none takes the port of a server
+    /// that is down.
     fn address(&self, offset: u64) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.client.first_port + offset as u16).into()
     }
@@ -354,7 +407,9 @@ impl Servers {
 
     /// The servers that neither ended nor are paused.
     pub fn running(&self) -> Vec<u64> {
-        let runs = |server: &u64| self.exit(*server).is_none() && !self.with(*server, |process| process.is_paused);
+        let runs = |server: &u64| {
+            self.exit(*server).is_none() && !self.with(*server, |process| process.is_paused)
+        };
         self.numbers().into_iter().filter(runs).collect()
     }
 
@@ -401,9 +456,13 @@ impl Servers {
         let (mut views, mut ended) = (Vec::<Value>::new(), None);
         self.wait_until("all servers have the same last event", |_| {
             ended = servers.iter().find(|server| self.exit(**server).is_some());
-            views = servers.iter().filter_map(|server| self.at(*server).try_get("/v1/cluster")).collect();
+            views = servers
+                .iter()
+                .filter_map(|server| self.at(*server).try_get("/v1/cluster"))
+                .collect();
             ended.is_some()
-                || views.len() == servers.len() && views.iter().all(|view| view["last_event"] == views[0]["last_event"])
+                || views.len() == servers.len()
+                    && views.iter().all(|view| view["last_event"] == views[0]["last_event"])
         });
         if let Some(server) = ended {
             return Err(format!("server {server} has ended: {}", self.log(*server)));
@@ -433,7 +492,8 @@ impl Servers {
         self.links.as_ref().expect("the setup has no links")
     }
 
-    /// Sets a value of `swell_system::crash::setting` for `process`, or arms its crash point `name`. It outlives restarts.
+    /// Sets a value of `swell_system::crash::setting` for `process`, or arms its crash point
+    /// `name`. It outlives restarts.
     pub fn inject(&self, process: impl Named, name: &str, value: i64) {
         let folder = self.faults(process);
         fs::create_dir_all(&folder).unwrap();
@@ -454,7 +514,11 @@ impl Servers {
     /// Leaves no byte free on the disk of `server`, which [`Setup::disk`] gave it.
     pub fn fill_disk(&self, server: u64) {
         assert!(self.setup.disk.is_some(), "the servers share this machine's disk");
-        let mut filler = fs::File::options().create(true).append(true).open(self.data(server).join("filler")).unwrap();
+        let mut filler = fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.data(server).join("filler"))
+            .unwrap();
         // Much faster than writing, which takes the rest.
         let mut length = 0;
         while nix::fcntl::posix_fallocate(&filler, length, 16 << 20).is_ok() {
@@ -501,7 +565,10 @@ impl Drop for Servers {
             self.client.print_diagnostics();
         }
         if let Some(kept) = std::env::var_os("KEEP_LOGS") {
-            copy(&self.client.log_path(""), &Path::new(&kept).join(std::thread::current().name().unwrap_or_default()));
+            copy(
+                &self.client.log_path(""),
+                &Path::new(&kept).join(std::thread::current().name().unwrap_or_default()),
+            );
         }
         let names: Vec<String> = self.lock().keys().cloned().collect();
         names.iter().for_each(|name| self.kill(name.as_str()));
@@ -509,8 +576,11 @@ impl Drop for Servers {
         end_containers(&data);
         self.client.processes(&[&data.to_string_lossy()]).into_iter().for_each(Dev::kill);
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
-        for point in
-            mounts.lines().rev().filter_map(|line| line.split(' ').nth(4)).filter(|point| Path::new(point).starts_with(&data))
+        for point in mounts
+            .lines()
+            .rev()
+            .filter_map(|line| line.split(' ').nth(4))
+            .filter(|point| Path::new(point).starts_with(&data))
         {
             nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH).ok();
         }
@@ -532,5 +602,9 @@ fn end_containers(folder: &Path) {
         }
         runtime::clear(shim).await.ok();
     });
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(futures::future::join_all(ends));
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap()
+        .block_on(futures::future::join_all(ends));
 }

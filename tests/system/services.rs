@@ -1,4 +1,5 @@
-//! Services as teams have them: behind wrappers, with strict hosts, in images, on chosen targets, and behind HTTPS.
+//! Services as teams have them: behind wrappers, with strict hosts, in images, on chosen targets,
+//! and behind HTTPS.
 
 mod full;
 
@@ -44,11 +45,21 @@ impl Shop {
 
     /// Deploys `app.py` with the pipeline file `file`, and returns the rollout once it has ended.
     fn deploy(&self, file: &str) -> Value {
-        let (number, out) = (self.releases.replace(self.releases.get() + 1) + 1, self.client.folder.path().join("out"));
+        let (number, out) = (
+            self.releases.replace(self.releases.get() + 1) + 1,
+            self.client.folder.path().join("out"),
+        );
         fs::create_dir_all(&out).unwrap();
         fs::write(out.join("app.py"), APP).unwrap();
         fs::write(self.client.folder.path().join("swell.toml"), file).unwrap();
-        self.client.ok(&["artifact", "push", "shop", "out", "--file=swell.toml", &format!("--commit={number:040x}")]);
+        self.client.ok(&[
+            "artifact",
+            "push",
+            "shop",
+            "out",
+            "--file=swell.toml",
+            &format!("--commit={number:040x}"),
+        ]);
         self.client.ok(&["deploy", "shop", "--env=production", "--detach"]);
         self.ended()
     }
@@ -58,8 +69,11 @@ impl Shop {
     fn push(&self, repo: &Repo) {
         repo.commit("change");
         repo.push(&self.client, "shop");
-        let build =
-            self.client.ended_build(&self.client.newest_build("shop", self.releases.replace(self.releases.get() + 1) as usize));
+        let build = self.client.ended_build(
+            &self
+                .client
+                .newest_build("shop", self.releases.replace(self.releases.get() + 1) as usize),
+        );
         assert_eq!(build["failure"], Value::Null, "{:#}", build["failure"]);
         self.assert_deployed(&self.ended());
     }
@@ -101,8 +115,17 @@ impl Shop {
     /// Runs a script in the test's folder, and returns its output.
     #[track_caller]
     fn sh(&self, script: &str) -> String {
-        let output = Command::new("sh").args(["-ec", script]).current_dir(self.client.folder.path()).output().unwrap();
-        assert!(output.status.success(), "{script}: {}{}", text(&output.stdout), text(&output.stderr));
+        let output = Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(self.client.folder.path())
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{script}: {}{}",
+            text(&output.stdout),
+            text(&output.stderr)
+        );
         text(&output.stdout)
     }
 }
@@ -110,7 +133,12 @@ impl Shop {
 #[track_caller]
 fn assert_undisturbed(users: Traffic) {
     let met = users.stop();
-    assert!(met.requests() > 0 && met.failures.is_empty(), "of {} requests these failed: {:?}", met.requests(), met.failures);
+    assert!(
+        met.requests() > 0 && met.failures.is_empty(),
+        "of {} requests these failed: {:?}",
+        met.requests(),
+        met.failures
+    );
 }
 
 #[test]
@@ -138,8 +166,13 @@ fn program_behind_a_wrapper_is_probed_like_a_visitor_gets_its_values_and_finishe
     slow.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("finished"), "{answer}");
 
-    let redirects_to_a_broken_page = shop.deploy(&file.replace("env.W = 'a$$b'", "env.BROKEN = 'yes'").replace("'30s'", "'8s'"));
-    assert!(shop.why(&redirects_to_a_broken_page).contains("answered 500"), "{}", shop.why(&redirects_to_a_broken_page));
+    let redirects_to_a_broken_page =
+        shop.deploy(&file.replace("env.W = 'a$$b'", "env.BROKEN = 'yes'").replace("'30s'", "'8s'"));
+    assert!(
+        shop.why(&redirects_to_a_broken_page).contains("answered 500"),
+        "{}",
+        shop.why(&redirects_to_a_broken_page)
+    );
     assert_eq!(redirects_to_a_broken_page["state"], "rolled-back");
 }
 
@@ -186,16 +219,21 @@ fn static_site_is_served_after_init_and_browsers_drop_a_page_that_was_rolled_bac
     let repo = shop.repo(&[("index.html", "good")]);
     assert!(dev.command().arg("init").current_dir(&repo.path).output().unwrap().status.success());
     shop.push(&repo);
-    shop.push(
-        repo.write("index.html", "bad")
-            .write("swell.toml", &(fs::read_to_string(repo.path.join("swell.toml")).unwrap() + "bake = '0s'\n")),
-    );
-    let head = shop.sh(&format!("curl -sI --noproxy '*' -H 'Host: {HOST}' http://{}/", dev.gateway)).to_lowercase();
+    shop.push(repo.write("index.html", "bad").write(
+        "swell.toml",
+        &(fs::read_to_string(repo.path.join("swell.toml")).unwrap() + "bake = '0s'\n"),
+    ));
+    let head = shop
+        .sh(&format!("curl -sI --noproxy '*' -H 'Host: {HOST}' http://{}/", dev.gateway))
+        .to_lowercase();
     let date = shop.sh(&format!(
         "date -u -d '{}' '+%a, %d %b %Y %T GMT'",
         head.split("last-modified: ").nth(1).unwrap().lines().next().unwrap()
     ));
-    let revisit = || ask_with(dev.gateway, HOST, "/", &format!("If-Modified-Since: {}\r\n", date.trim())).unwrap();
+    let revisit = || {
+        ask_with(dev.gateway, HOST, "/", &format!("If-Modified-Since: {}\r\n", date.trim()))
+            .unwrap()
+    };
     assert_eq!(revisit(), (304, String::new()));
     dev.ok(&["rollback", "shop", "--why", "a test"]);
     assert_eq!(revisit(), (200, "good".to_owned()));

@@ -1,4 +1,5 @@
-//! A second gateway beside the one of `swell dev`: it can be killed while the users of the first are counted.
+//! A second gateway beside the one of `swell dev`: it can be killed while the users of the first
+//! are counted.
 
 use std::{
     net::SocketAddr,
@@ -51,7 +52,14 @@ fn spawn(dev: &Dev, address: SocketAddr, admin: SocketAddr) -> Child {
     let log = dev.log_file();
     Command::new(SWELL)
         .args(["gateway", "--name", "spare", "--env", "production", "--config", "/dev/null"])
-        .args(["--listen", &address.to_string(), "--admin", &admin.to_string(), "--server", &dev.api.to_string()])
+        .args([
+            "--listen",
+            &address.to_string(),
+            "--admin",
+            &admin.to_string(),
+            "--server",
+            &dev.api.to_string(),
+        ])
         .args(["--data".as_ref(), dev.data().join("spare-gateway").as_os_str()])
         .env("SWELL_TOKEN", dev.create_token(&["spare", "--role", "gateway", "--all-envs"]))
         .stdin(Stdio::null())

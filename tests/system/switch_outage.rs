@@ -1,4 +1,5 @@
-//! The only server is killed while releases are switched, and stays away: users notice nothing, and afterwards every switch comes to its end.
+//! The only server is killed while releases are switched, and stays away: users notice nothing, and
+//! afterwards every switch comes to its end.
 //!
 //! Several pipelines switch in turn, so that one absence meets each at another moment.
 
@@ -23,11 +24,13 @@ const MOMENTS: u64 = 6;
 /// For how many seconds the server stays away unless `AWAY_S` says otherwise.
 const AWAY_S: u64 = 5;
 
-/// The most pipelines that share an absence: more would be slower than their deadlines on two cores.
+/// The most pipelines that share an absence: more would be slower than their deadlines on two
+/// cores.
 const PIPELINES_MAX: u64 = 10;
 
 /// Where in its switch a rollout may be, by the gates that it has passed.
-const PLACES: [&str; 3] = ["server away in first wave", "server away in bake", "server away in last wave"];
+const PLACES: [&str; 3] =
+    ["server away in first wave", "server away in bake", "server away in last wave"];
 
 /// A version of the sample, built on this machine.
 struct Artifact {
@@ -38,12 +41,18 @@ struct Artifact {
 
 impl Artifact {
     fn build(folder: &Path, version: u64) -> Self {
-        let (source, output) = (folder.join(format!("source-{version}")), folder.join(format!("artifact-{version}")));
+        let (source, output) =
+            (folder.join(format!("source-{version}")), folder.join(format!("artifact-{version}")));
         copy(&example("hello"), &source);
         std::fs::write(source.join("VERSION"), format!("{version}\n")).unwrap();
         let pipeline_file = source.join("swell.toml");
-        std::fs::write(&pipeline_file, quick(&source).replace("bake = \"1s\"", "bake = \"2s\"")).unwrap();
-        let made = Command::new("make").arg("install").arg(format!("prefix={}", output.display())).current_dir(&source).output();
+        std::fs::write(&pipeline_file, quick(&source).replace("bake = \"1s\"", "bake = \"2s\""))
+            .unwrap();
+        let made = Command::new("make")
+            .arg("install")
+            .arg(format!("prefix={}", output.display()))
+            .current_dir(&source)
+            .output();
         let made = made.unwrap();
         assert!(made.status.success(), "{}", text(&made.stderr));
         Self { version, folder: output, pipeline_file }
@@ -86,7 +95,11 @@ impl Artifact {
             let rollout = dev.ended_rollout(pipeline, before);
             assert_eq!(rollout["state"], "deployed", "{rollout}");
             let rollouts = dev.get(&format!("/v1/rollouts?pipeline={pipeline}&limit=100"));
-            assert_eq!(rollouts["items"].as_array().unwrap().len(), before + 1, "one rollout a push: {rollouts:#}");
+            assert_eq!(
+                rollouts["items"].as_array().unwrap().len(),
+                before + 1,
+                "one rollout a push: {rollouts:#}"
+            );
             assert_serves(dev, &[dev.gateway], pipeline, &rollout["release"], self.version);
             rollout
         });
@@ -108,11 +121,13 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
     if !isolation_is_here() {
         return;
     }
-    let (wanted, away) = (number_from("MOMENTS", MOMENTS), Duration::from_secs(number_from("AWAY_S", AWAY_S)));
+    let (wanted, away) =
+        (number_from("MOMENTS", MOMENTS), Duration::from_secs(number_from("AWAY_S", AWAY_S)));
     let mut dev = Dev::start(3);
     dev.ok(&["env", "create", "production"]);
     dev.ok(&["repo", "create", "shops"]);
-    let pipelines: Vec<String> = (1..=wanted.min(PIPELINES_MAX)).map(|number| format!("shop-{number}")).collect();
+    let pipelines: Vec<String> =
+        (1..=wanted.min(PIPELINES_MAX)).map(|number| format!("shop-{number}")).collect();
     for pipeline in &pipelines {
         dev.ok(&["pipeline", "create", pipeline, "--repo", "shops"]);
     }
@@ -121,7 +136,10 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
     first.push_in_turn(&dev, &pipelines, Duration::from_secs(5));
     let rollouts = first.deployed(&dev, &pipelines, 0);
     // How long a switch takes on this machine: the moments are spread over it.
-    let mut lengths: Vec<u64> = rollouts.iter().map(|rollout| time(rollout, "ended_at") - time(rollout, "created_at")).collect();
+    let mut lengths: Vec<u64> = rollouts
+        .iter()
+        .map(|rollout| time(rollout, "ended_at") - time(rollout, "created_at"))
+        .collect();
     lengths.sort_unstable();
     let mut length = Duration::from_millis(lengths[lengths.len() / 2]);
     let hosts: Vec<String> = pipelines.iter().map(|pipeline| host(pipeline)).collect();
@@ -133,7 +151,10 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
         if moments.len() as u64 >= wanted && PLACES.iter().all(|place| ledger.times(place) > 0) {
             break;
         }
-        assert!(version < 6 + 2 * wanted.div_ceil(PIPELINES_MAX), "rollouts end before the server is killed: {moments:?}");
+        assert!(
+            version < 6 + 2 * wanted.div_ceil(PIPELINES_MAX),
+            "rollouts end before the server is killed: {moments:?}"
+        );
         let artifact = Artifact::build(folder.path(), version);
         artifact.push_in_turn(&dev, &pipelines, length);
         let killed_at = now_ms();
@@ -143,7 +164,11 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
             ledger.ended("deployed");
             if time(&rollout, "ended_at") > killed_at {
                 moments.push(killed_at.saturating_sub(time(&rollout, "created_at")));
-                let passed = rollout["verdicts"].as_array().unwrap().iter().filter(|verdict| time(verdict, "at") <= killed_at);
+                let passed = rollout["verdicts"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .filter(|verdict| time(verdict, "at") <= killed_at);
                 let steps = passed.filter(|verdict| verdict["gate"] != "analysis").count();
                 // The last wave has a bake too.
                 ledger.injected(PLACES[steps.min(PLACES.len() - 1)], 1);
@@ -156,10 +181,17 @@ fn switches_end_right_and_users_notice_nothing_though_the_server_goes_away_in_th
         let met = users.so_far();
         ledger.users_met(&met);
         let first_ones = &met.failures[..met.failures.len().min(20)];
-        assert!(first_ones.is_empty(), "of {} requests {} failed, first: {first_ones:#?}", met.requests(), met.failures.len());
+        assert!(
+            first_ones.is_empty(),
+            "of {} requests {} failed, first: {first_ones:#?}",
+            met.requests(),
+            met.failures.len()
+        );
     }
     moments.sort_unstable();
-    eprintln!("the server was killed so many ms after rollouts began, and away for {away:?}: {moments:?}");
+    eprintln!(
+        "the server was killed so many ms after rollouts began, and away for {away:?}: {moments:?}"
+    );
     ledger.users_met(&users.stop());
     ledger.assert_complete();
     dev.stop();

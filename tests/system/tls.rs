@@ -1,4 +1,5 @@
-//! TLS on the API port, and its clients: machines and people reach the cluster by it alone, and move when their server dies.
+//! TLS on the API port, and its clients: machines and people reach the cluster by it alone, and
+//! move when their server dies.
 
 use std::{
     fs,
@@ -33,13 +34,22 @@ struct Follower(Child, PathBuf);
 
 impl Follower {
     fn lines(&self) -> Vec<Value> {
-        fs::read_to_string(&self.1).unwrap().lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+        fs::read_to_string(&self.1)
+            .unwrap()
+            .lines()
+            .filter_map(|line| serde_json::from_str(line).ok())
+            .collect()
     }
 
     /// The lines of a log that are numbers.
     fn numbers(&self) -> Vec<u32> {
         let lines = self.lines();
-        lines.iter().filter_map(|line| line["text"].as_str()).flat_map(str::lines).filter_map(|line| line.parse().ok()).collect()
+        lines
+            .iter()
+            .filter_map(|line| line["text"].as_str())
+            .flat_map(str::lines)
+            .filter_map(|line| line.parse().ok())
+            .collect()
     }
 }
 
@@ -65,7 +75,14 @@ impl Person {
     fn follows(&self, words: &str) -> Follower {
         let file = self.client.folder.path().join(words);
         let mut command = self.command(&format!("{words} --follow --json"));
-        Follower(command.stdout(fs::File::create(&file).unwrap()).stderr(self.client.open_log(words)).spawn().unwrap(), file)
+        Follower(
+            command
+                .stdout(fs::File::create(&file).unwrap())
+                .stderr(self.client.open_log(words))
+                .spawn()
+                .unwrap(),
+            file,
+        )
     }
 
     /// Pushes to the first server with the settings that `swell repo create` has `said`.
@@ -75,10 +92,16 @@ impl Person {
             let (key, value) = setting.split_once(' ').unwrap();
             repo.git(&["config", key, &value.trim_matches('\'').replace("!swell", &swell)]);
         }
-        let url = said.split_whitespace().find(|word| word.starts_with("https://") && word.contains("/git/")).unwrap();
+        let url = said
+            .split_whitespace()
+            .find(|word| word.starts_with("https://") && word.contains("/git/"))
+            .unwrap();
         self.client.wait_until("a push is taken", |_| {
             let output = git(&repo.path, &["push", url, "main"]);
-            assert!(!["certificate", "Username"].iter().any(|word| text(&output.stderr).contains(word)), "{output:?}");
+            assert!(
+                !["certificate", "Username"].iter().any(|word| text(&output.stderr).contains(word)),
+                "{output:?}"
+            );
             output.status.success()
         });
     }
@@ -88,7 +111,11 @@ impl Person {
 fn ends(mut command: Command, code: i32, says: &str) -> String {
     let output = command.output().unwrap();
     let said = text(&output.stdout) + &text(&output.stderr);
-    assert!(output.status.code() == Some(code) && said.contains(says), "{command:?}: {}: {said}", output.status);
+    assert!(
+        output.status.code() == Some(code) && said.contains(says),
+        "{command:?}: {}: {said}",
+        output.status
+    );
     said
 }
 
@@ -97,7 +124,9 @@ fn identity(servers: &Servers, process: &str) -> Identity {
 }
 
 fn wait_until_served(client: &Client, version: &str) {
-    let is_shown = |client: &Client| ask(client.gateway, &host("shop"), "/").is_ok_and(|(_, page)| page.contains(version));
+    let is_shown = |client: &Client| {
+        ask(client.gateway, &host("shop"), "/").is_ok_and(|(_, page)| page.contains(version))
+    };
     client.wait_until(&format!("the {version} version is served"), is_shown);
 }
 
@@ -132,14 +161,25 @@ fn machines_and_people_work_over_tls_and_move_to_servers_that_came_later() {
     ada.pushes(&repo, &said);
     let (build, waiting) = (first.newest_build("shop", 1), wait_for_gate(&first));
     let (built, counted) = (ada.follows(&format!("logs {build}")), ada.follows("logs shop"));
-    first.wait_until("both logs are followed", |_| built.numbers().len() == 100 && !counted.numbers().is_empty());
-    let known = |name: &str| fs::read_to_string(servers.data(name).join("identity/servers")).unwrap_or_default().lines().count();
+    first.wait_until("both logs are followed", |_| {
+        built.numbers().len() == 100 && !counted.numbers().is_empty()
+    });
+    let known = |name: &str| {
+        fs::read_to_string(servers.data(name).join("identity/servers"))
+            .unwrap_or_default()
+            .lines()
+            .count()
+    };
     first.wait_until("all machines know all servers", |_| MACHINES.map(known) == [3; 3]);
 
     servers.kill(1);
     let before = counted.numbers().len();
     second.wait_until("the log of the service goes on", |_| counted.numbers().len() > before + 20);
-    assert!(counted.numbers().is_sorted_by(|one, next| one + 1 == *next), "{:?}", counted.numbers());
+    assert!(
+        counted.numbers().is_sorted_by(|one, next| one + 1 == *next),
+        "{:?}",
+        counted.numbers()
+    );
     Dev::kill(waiting);
     assert_built_once(&second, &build);
     wait_until_served(&second, "second");
@@ -151,17 +191,32 @@ fn machines_and_people_work_over_tls_and_move_to_servers_that_came_later() {
     let old = identity(&servers, "runner-1").credentials().chain;
     servers.set_clock("runner-1", 2 * 86_400_000);
     servers.restart("runner-1");
-    second.wait_until("the runner has renewed", |_| identity(&servers, "runner-1").credentials().chain != old);
+    second.wait_until("the runner has renewed", |_| {
+        identity(&servers, "runner-1").credentials().chain != old
+    });
     repo.write("swell.toml", &file).commit("fetch from another server");
     repo.push_until_taken(&second, "shop");
     assert_built_once(&second, &second.newest_build("shop", 2));
 
     ada.runs("repo create last", 0, "");
-    second.wait_until("the events go on", |_| events.lines().iter().any(|event| event["subject"] == "repository/last"));
-    let followed: Vec<Value> = events.lines().iter().filter_map(|event| event.get("seq").cloned()).collect();
-    let path = format!("/v1/events?after={}&limit={}", followed[0].as_str().unwrap(), followed.len() - 1);
-    second.wait_until("all that was followed is applied", |client| client.get(&path)["items"][followed.len() - 2].is_object());
-    assert!(second.get(&path)["items"].as_array().unwrap().iter().map(|event| &event["seq"]).eq(&followed[1..]));
+    second.wait_until("the events go on", |_| {
+        events.lines().iter().any(|event| event["subject"] == "repository/last")
+    });
+    let followed: Vec<Value> =
+        events.lines().iter().filter_map(|event| event.get("seq").cloned()).collect();
+    let path =
+        format!("/v1/events?after={}&limit={}", followed[0].as_str().unwrap(), followed.len() - 1);
+    second.wait_until("all that was followed is applied", |client| {
+        client.get(&path)["items"][followed.len() - 2].is_object()
+    });
+    assert!(
+        second.get(&path)["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|event| &event["seq"])
+            .eq(&followed[1..])
+    );
 }
 
 #[test]
@@ -169,7 +224,8 @@ fn api_port_serves_others_than_loopback_only_over_tls_with_the_right_certificate
     if !isolation_is_here() {
         return;
     }
-    // The network of this thread and of its processes, in which an address that is not loopback leads nowhere else.
+    // The network of this thread and of its processes, in which an address that is not loopback
+    // leads nowhere else.
     let alone = std::thread::spawn(|| {
         unshare(CloneFlags::CLONE_NEWNET).unwrap();
         for words in ["link set lo up", "address add 192.0.2.1/32 dev lo"] {
@@ -186,8 +242,14 @@ fn try_the_port(servers: &Servers, outside: &str) {
     let public = ServerIdentity::found(&servers.data("public"), 1).unwrap();
     public.renew(&public.first_authority().unwrap().unwrap(), &["localhost".to_owned()]).unwrap();
     let server = |key: &str| {
-        let files = ["--tls-cert=data/public/identity/certificate.pem", &format!("--tls-key=data/{key}/identity/key.pem")];
-        servers.command(1, &[&["server", "--config=/dev/null", "--listen", outside][..], &files].concat())
+        let files = [
+            "--tls-cert=data/public/identity/certificate.pem",
+            &format!("--tls-key=data/{key}/identity/key.pem"),
+        ];
+        servers.command(
+            1,
+            &[&["server", "--config=/dev/null", "--listen", outside][..], &files].concat(),
+        )
     };
     servers.kill(1);
     ends(server("server-1"), 2, "belong together");
@@ -206,22 +268,51 @@ fn try_the_port(servers: &Servers, outside: &str) {
     assert!(refusal.contains("tls_required") && refusal.contains("write https://"), "{refusal}");
 
     let at = |addr: String| Person { client: servers.at(1), addr };
-    let whoami = |authority: &str| format!("whoami --token-file admin-token --ca-file data/{authority}/identity/ca.pem");
-    let (by_name, by_address) = (at(format!("https://localhost:{}", servers.at(1).api.port())), at(format!("https://{outside}")));
+    let whoami = |authority: &str| {
+        format!("whoami --token-file admin-token --ca-file data/{authority}/identity/ca.pem")
+    };
+    let (by_name, by_address) = (
+        at(format!("https://localhost:{}", servers.at(1).api.port())),
+        at(format!("https://{outside}")),
+    );
     by_name.runs(&whoami("public"), 0, "admin");
     by_name.runs(&whoami("server-1"), 8, "swell login --ca-hash");
     by_address.runs(&whoami("server-1"), 0, "admin");
-    by_address.runs(&format!("login --token-file admin-token --ca-hash {}", public.identity.authority()), 8, "untrusted");
+    by_address.runs(
+        &format!("login --token-file admin-token --ca-hash {}", public.identity.authority()),
+        8,
+        "untrusted",
+    );
     at(format!("http://{outside}")).runs(&whoami("server-1"), 2, "write https://");
 
-    let token: JoinToken = servers.join_token(&["--role", "gateway", "--all-envs"]).parse().unwrap();
-    let gateway = |more: &[&str]| servers.command("gateway", &[&["gateway", "--all-envs", "--config=/dev/null"], more].concat());
-    let joining =
-        |token: JoinToken| gateway(&["--server", by_name.addr.trim_start_matches("https://"), "--join", &token.to_string()]);
+    let token: JoinToken =
+        servers.join_token(&["--role", "gateway", "--all-envs"]).parse().unwrap();
+    let gateway = |more: &[&str]| {
+        servers
+            .command("gateway", &[&["gateway", "--all-envs", "--config=/dev/null"], more].concat())
+    };
+    let joining = |token: JoinToken| {
+        gateway(&[
+            "--server",
+            by_name.addr.trim_start_matches("https://"),
+            "--join",
+            &token.to_string(),
+        ])
+    };
     ends(gateway(&[]), 2, "swell cluster token --role gateway");
     ends(gateway(&["--server", outside, "--token-file", "admin-token"]), 2, "is not on loopback");
-    ends(joining(JoinToken { authority: public.identity.authority(), ..token.clone() }), 2, "another cluster");
-    ends(joining(JoinToken { secret: "swell_wrong".to_owned(), ..token.clone() }), 2, "refused this machine");
+    ends(
+        joining(JoinToken { authority: public.identity.authority(), ..token.clone() }),
+        2,
+        "another cluster",
+    );
+    ends(
+        joining(JoinToken { secret: "swell_wrong".to_owned(), ..token.clone() }),
+        2,
+        "refused this machine",
+    );
     servers.spawn("gateway", joining(token));
-    servers.wait_until("the gateway has a session", |servers| servers.log("gateway").contains("session opened"));
+    servers.wait_until("the gateway has a session", |servers| {
+        servers.log("gateway").contains("session opened")
+    });
 }

@@ -1,4 +1,5 @@
-//! Tokens from the wrong side: machines that claim more than theirs grant, revoked ones, and an administrator who is locked out.
+//! Tokens from the wrong side: machines that claim more than theirs grant, revoked ones, and an
+//! administrator who is locked out.
 
 use std::process::{Child, Stdio};
 
@@ -17,8 +18,18 @@ impl Machine {
     fn start(dev: &Dev, token: &str, arguments: &str) -> Self {
         let data = tempfile::tempdir_in(dev.data()).unwrap().keep();
         let mut command = dev.command();
-        command.args(words(arguments)).args(["--config", "/dev/null", "--server", &dev.api.to_string(), "--data"]).arg(data);
-        Self(command.env("SWELL_TOKEN", token).stdout(Stdio::null()).stderr(dev.log_file()).spawn().unwrap())
+        command
+            .args(words(arguments))
+            .args(["--config", "/dev/null", "--server", &dev.api.to_string(), "--data"])
+            .arg(data);
+        Self(
+            command
+                .env("SWELL_TOKEN", token)
+                .stdout(Stdio::null())
+                .stderr(dev.log_file())
+                .spawn()
+                .unwrap(),
+        )
     }
 }
 
@@ -37,12 +48,15 @@ fn words(line: &str) -> Vec<&str> {
 #[track_caller]
 fn audited(dev: &Dev, parts: &[&str]) {
     dev.wait_until(&format!("the audit has {parts:?}"), |dev| {
-        dev.ok(&["audit", "-n", "100"]).lines().any(|line| parts.iter().all(|part| line.contains(part)))
+        dev.ok(&["audit", "-n", "100"])
+            .lines()
+            .any(|line| parts.iter().all(|part| line.contains(part)))
     });
 }
 
 fn is_connected(dev: &Dev, target: &str) -> bool {
-    dev.try_get(&format!("/v1/targets/{target}")).is_some_and(|target| target["state"] == "connected")
+    dev.try_get(&format!("/v1/targets/{target}"))
+        .is_some_and(|target| target["state"] == "connected")
 }
 
 #[test]
@@ -52,7 +66,8 @@ fn agent_joins_only_as_its_token_says_and_is_cut_off_alone() {
     }
     let dev = Dev::start(1);
     let token = dev.create_token(&words("lab-1 --role agent --zone lab"));
-    let agent = |claims: &str| Machine::start(&dev, &token, &format!("agent --ports 9000-9009 {claims}"));
+    let agent =
+        |claims: &str| Machine::start(&dev, &token, &format!("agent --ports 9000-9009 {claims}"));
     for (claims, property, value) in [
         ("--name web-1 --zone lab", "name", "`web-1`"),
         ("--name lab-1 --zone a", "zone", "`a`"),
@@ -60,7 +75,9 @@ fn agent_joins_only_as_its_token_says_and_is_cut_off_alone() {
         ("--name lab-1 --zone lab --address 169.254.169.254", "address", "`169.254.169.254`"),
     ] {
         let _agent = agent(claims);
-        dev.wait_until("the agent says why it is refused", |dev| dev.log().contains(&format!("its token grants {property}")));
+        dev.wait_until("the agent says why it is refused", |dev| {
+            dev.log().contains(&format!("its token grants {property}"))
+        });
         audited(&dev, &["agent:lab-1", "127.0.0.1", "access.denied", property, value]);
     }
     assert_eq!(dev.get("/v1/cluster")["targets"], 1, "nobody joined");
@@ -80,7 +97,8 @@ fn agent_joins_only_as_its_token_says_and_is_cut_off_alone() {
     assert!(is_connected(&dev, "web-1") && dev.log().matches("agent disconnected").count() == 1);
     assert!(doctor().contains("ok    tokens of machines"), "{}", doctor());
     let mut search = std::process::Command::new("grep");
-    let found = search.args(["-rlF", "-D", "skip", &token]).arg(dev.folder.path()).output().unwrap();
+    let found =
+        search.args(["-rlF", "-D", "skip", &token]).arg(dev.folder.path()).output().unwrap();
     assert_eq!(text(&found.stdout), "", "the secret is in no state and no log");
 }
 
@@ -95,22 +113,44 @@ fn gateway_gets_only_the_routes_of_its_environments() {
     assert_eq!(dev.ended_rollout("hello", 0)["state"], "deployed");
     dev.wait_until("there are routes", |dev| matches!(ask(dev.gateway, HOST, "/"), Ok((200, _))));
     let gateway = |environment: &str, wish: &str| {
-        let (token, admin) = (dev.create_token(&["edge", "--role", "gateway", "--env", environment]), free_port());
-        (Machine::start(&dev, &token, &format!("gateway --name edge --listen {} --admin {admin}{wish}", free_port())), admin)
+        let (token, admin) =
+            (dev.create_token(&["edge", "--role", "gateway", "--env", environment]), free_port());
+        (
+            Machine::start(
+                &dev,
+                &token,
+                &format!("gateway --name edge --listen {} --admin {admin}{wish}", free_port()),
+            ),
+            admin,
+        )
     };
     for environment in ["production", "staging"] {
         let (_gateway, admin) = gateway(environment, " --all-envs");
-        dev.wait_until("the gateway has its routes", |_| matches!(ask(admin, "localhost", "/readyz"), Ok((200, _))));
+        dev.wait_until("the gateway has its routes", |_| {
+            matches!(ask(admin, "localhost", "/readyz"), Ok((200, _)))
+        });
         let (_, routes) = ask(admin, "localhost", "/routes").unwrap();
         assert_eq!(routes.contains("hello"), environment == "production", "{routes}");
     }
     let _greedy = gateway("staging", " --service hello/production/web");
     audited(&dev, &["gateway:edge", "access.denied", "environment `production`"]);
 
-    let entries: Vec<Value> = dev.ok(&["audit", "export"]).lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let entries: Vec<Value> = dev
+        .ok(&["audit", "export"])
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
     let push = entries.iter().find(|entry| entry["kind"] == "repository.ref-moved").unwrap();
-    assert!(push["by"] == "developer:ada" && push["address"] == "127.0.0.1" && push["token_id"].is_string(), "{push}");
-    assert!(entries.iter().all(|entry| !entry["kind"].as_str().unwrap().starts_with("fleet.")), "reports of machines stay apart");
+    assert!(
+        push["by"] == "developer:ada"
+            && push["address"] == "127.0.0.1"
+            && push["token_id"].is_string(),
+        "{push}"
+    );
+    assert!(
+        entries.iter().all(|entry| !entry["kind"].as_str().unwrap().starts_with("fleet.")),
+        "reports of machines stay apart"
+    );
 }
 
 #[test]
@@ -129,11 +169,17 @@ fn revoked_first_token_is_replaced_on_the_disk_and_the_chain_holds_across_a_rest
     dev.resume();
     dev.wait_until("the agent is back", |dev| dev.log().matches("agent connected").count() > 1);
     assert_eq!(dev.get("/v1/tokens")["items"], tokens, "a restart creates none");
-    assert_eq!(dev.command().env("SWELL_TOKEN", first).arg("whoami").output().unwrap().status.code(), Some(8));
+    assert_eq!(
+        dev.command().env("SWELL_TOKEN", first).arg("whoami").output().unwrap().status.code(),
+        Some(8)
+    );
 
     dev.ok(&["audit", "verify", "--checkpoint", checkpoint]);
     let (seq, hash) = checkpoint.split_once('@').unwrap();
     for other_history in [format!("{seq}@{}", "0".repeat(64)), format!("999999.0@{hash}")] {
-        assert!(dev.fails(&["audit", "verify", "--checkpoint", &other_history], 1).contains("the chain of events is broken"));
+        assert!(
+            dev.fails(&["audit", "verify", "--checkpoint", &other_history], 1)
+                .contains("the chain of events is broken")
+        );
     }
 }

@@ -1,6 +1,8 @@
-//! Builds and rollouts on three servers under one random fault after another, while runners and agents are killed beside them.
+//! Builds and rollouts on three servers under one random fault after another, while runners and
+//! agents are killed beside them.
 //!
-//! `cargo xtask torture --seed N --minutes M` repeats the order and the lengths of the faults; which server leads is up to the machine.
+//! `cargo xtask torture --seed N --minutes M` repeats the order and the lengths of the faults;
+//! which server leads is up to the machine.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -24,8 +26,12 @@ const SERVER_FAULTS: &[Fault] = &[
     ("killed follower", |turn| turn.kill(&[turn.follower])),
     ("killed all servers", |turn| turn.kill(&[1, 2, 3])),
     ("killed around a sync", |turn| {
-        let points =
-            ["storage::before_log_sync", "storage::after_log_sync", "raft::events_appended", "storage::after_state_commit"];
+        let points = [
+            "storage::before_log_sync",
+            "storage::after_log_sync",
+            "raft::events_appended",
+            "storage::after_state_commit",
+        ];
         turn.servers.inject(turn.any, points[turn.dice.below(4) as usize], 1);
         turn.servers.wait_exit(turn.any);
         turn.servers.restart(turn.any);
@@ -81,8 +87,10 @@ const SERVER_FAULTS: &[Fault] = &[
     }),
 ];
 
-const FLEET_FAULTS: &[Fault] =
-    &[("killed runner", |turn| turn.kill_one_of("runner", 2)), ("killed agent", |turn| turn.kill_one_of("web", 3))];
+const FLEET_FAULTS: &[Fault] = &[
+    ("killed runner", |turn| turn.kill_one_of("runner", 2)),
+    ("killed agent", |turn| turn.kill_one_of("web", 3)),
+];
 
 /// The servers by their parts when a fault begins.
 struct Turn<'a> {
@@ -149,7 +157,13 @@ fn inject(work: &Workload, faults: &[Fault], mut dice: Dice, end: Instant, recov
         }
         let (name, fault) = left.swap_remove(dice.below(left.len() as u64) as usize);
         let mut turn = Turn::new(&work.servers, &mut dice);
-        eprintln!("{:.3} {name} (leader {}, follower {}, any {})", jiff::Timestamp::now(), turn.leader, turn.follower, turn.any);
+        eprintln!(
+            "{:.3} {name} (leader {}, follower {}, any {})",
+            jiff::Timestamp::now(),
+            turn.leader,
+            turn.follower,
+            turn.any
+        );
         fault(&mut turn);
         work.ledger.lock().unwrap().injected(name, 1);
         recover();
@@ -162,7 +176,8 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
     if !isolation_is_here() {
         return;
     }
-    let (seed, length) = (number_from("SEED", 1), Duration::from_secs(60 * number_from("MINUTES", 2)));
+    let (seed, length) =
+        (number_from("SEED", 1), Duration::from_secs(60 * number_from("MINUTES", 2)));
     let faults = SERVER_FAULTS.iter().chain(FLEET_FAULTS).map(|(name, _)| *name);
     let kinds: Vec<_> = faults.chain(["API read", "API write", "API conditional write"]).collect();
     Workload::run(Setup { runners: 2, disk: Some("1g"), ..Setup::fleet() }, &kinds, |work| {
@@ -174,8 +189,11 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
             for pipeline in 0..PIPELINES.len() {
                 scope.spawn(move || {
                     let (_end, mut dice) = (fail_together(), dice(2 + pipeline as u64));
-                    // The first push of one pipeline is bad, so that the shortest run has a rollback.
-                    for number in (4 * pipeline as u64..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                    // The first push of one pipeline is bad, so that the shortest run has a
+                    // rollback.
+                    for number in
+                        (4 * pipeline as u64..).take_while(|_| !is_over.load(Ordering::Relaxed))
+                    {
                         work.push(pipeline, 1 + dice.below(3), Version::of(number));
                         work.assert_right_ending(pipeline, 1 + dice.below(3));
                     }
@@ -185,7 +203,9 @@ fn nothing_is_lost_repeated_or_noticed_by_users_under_random_faults() {
                 let _end = fail_together();
                 inject(work, FLEET_FAULTS, dice(1), end, || ());
             });
-            inject(work, SERVER_FAULTS, dice(0), end, || (1..=3).for_each(|server| work.servers.wait_ready(server)));
+            inject(work, SERVER_FAULTS, dice(0), end, || {
+                (1..=3).for_each(|server| work.servers.wait_ready(server))
+            });
         });
     });
 }

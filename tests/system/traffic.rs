@@ -54,8 +54,14 @@ impl Traffic {
                     let asked = ask(gateway, host, "/");
                     let mut met = met.lock().unwrap();
                     match asked {
-                        Ok((200, page)) => *met.pages.entry(page.lines().next().unwrap_or_default().to_owned()).or_default() += 1,
-                        Ok((status, page)) => met.failures.push(format!("{host} at {began}: {status} {page}")),
+                        Ok((200, page)) => {
+                            *met.pages
+                                .entry(page.lines().next().unwrap_or_default().to_owned())
+                                .or_default() += 1
+                        }
+                        Ok((status, page)) => {
+                            met.failures.push(format!("{host} at {began}: {status} {page}"))
+                        }
                         Err(error) => met.failures.push(format!("{host} at {began}: {error}")),
                     }
                     drop(met);
@@ -86,11 +92,19 @@ pub fn ask(address: SocketAddr, host: &str, path: &str) -> std::io::Result<(u16,
 }
 
 /// The same with further header `fields`, each with its line break.
-pub fn ask_with(address: SocketAddr, host: &str, path: &str, fields: &str) -> std::io::Result<(u16, String)> {
+pub fn ask_with(
+    address: SocketAddr,
+    host: &str,
+    path: &str,
+    fields: &str,
+) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     stream.set_write_timeout(Some(Duration::from_secs(10)))?;
-    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{fields}Connection: close\r\n\r\n").as_bytes())?;
+    stream.write_all(
+        format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{fields}Connection: close\r\n\r\n")
+            .as_bytes(),
+    )?;
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line)?;
@@ -101,7 +115,10 @@ pub fn ask_with(address: SocketAddr, host: &str, path: &str, fields: &str) -> st
         if reader.read_line(&mut field)? == 0 || field == "\r\n" {
             break;
         }
-        length = length.or(field.to_ascii_lowercase().strip_prefix("content-length:").and_then(|text| text.trim().parse().ok()));
+        length = length.or(field
+            .to_ascii_lowercase()
+            .strip_prefix("content-length:")
+            .and_then(|text| text.trim().parse().ok()));
     }
     let mut body = Vec::new();
     reader.read_to_end(&mut body)?;
@@ -109,7 +126,10 @@ pub fn ask_with(address: SocketAddr, host: &str, path: &str, fields: &str) -> st
         return Err(std::io::Error::other(format!("no answer: `{}`", line.trim())));
     }
     if length.is_some_and(|length: usize| length != body.len()) {
-        return Err(std::io::Error::other(format!("the answer broke off after {} bytes", body.len())));
+        return Err(std::io::Error::other(format!(
+            "the answer broke off after {} bytes",
+            body.len()
+        )));
     }
     Ok((status, String::from_utf8_lossy(&body).into_owned()))
 }

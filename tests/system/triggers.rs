@@ -1,6 +1,7 @@
 //! Pushes to forges become builds, and builds become commit statuses, whatever is lost on the way.
 //!
-//! `DELIVERIES=10000 cargo test --all-features --test system triggers::each -- --nocapture` runs the long form.
+//! `DELIVERIES=10000 cargo test --all-features --test system triggers::each -- --nocapture` runs
+//! the long form.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +32,10 @@ fn cluster(count: u64, forges: &Forges) -> Servers {
     let server_config = format!("[git]\nhttp_roots = ['{}']\n", forges.url);
     let servers = Servers::start(Setup { servers: count, server_config, ..Setup::default() });
     let token = servers.join_token(&["--role", "runner"]);
-    servers.spawn("runner-1", servers.command("runner-1", &["runner", "--config", "server.toml", "--join", &token]));
+    servers.spawn(
+        "runner-1",
+        servers.command("runner-1", &["runner", "--config", "server.toml", "--join", &token]),
+    );
     set_secret(&servers.at(1), "hook", HOOK_SECRET, &["--pipeline", "shop", "--webhooks"]);
     set_secret(&servers.at(1), "token", TOKEN, &[]);
     servers
@@ -45,7 +49,8 @@ fn set_secret(server: &Client, name: &str, value: &str, scope: &[&str]) {
 fn register(server: &Client, forges: &Forges, provider: &str) {
     let url = format!("{}/{provider}", forges.url);
     let api = format!("--api-url={url}/2.0");
-    let mut arguments = vec!["forge", "set", provider, "--provider", provider, "--url", &url, "--hook-secret=hook"];
+    let mut arguments =
+        vec!["forge", "set", provider, "--provider", provider, "--url", &url, "--hook-secret=hook"];
     arguments.extend((provider != "gogs").then_some("--token-secret=token"));
     arguments.extend((provider == "bitbucket-cloud").then_some(api.as_str()));
     server.ok(&arguments);
@@ -79,22 +84,32 @@ fn all_builds(server: &Client) -> Vec<Value> {
 #[test]
 fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_says() {
     let named = std::env::var_os("GROUNDSWELL_TESTDATA").map(PathBuf::from);
-    let folder = named.clone().unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/testdata"));
-    let Some(folder) = [folder.join("webhooks"), folder].into_iter().find(|folder| folder.join("index.json").exists()) else {
+    let folder = named
+        .clone()
+        .unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/testdata"));
+    let Some(folder) = [folder.join("webhooks"), folder]
+        .into_iter()
+        .find(|folder| folder.join("index.json").exists())
+    else {
         assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no webhooks/index.json");
-        eprintln!("SKIPPED: there is no ../shared/testdata/webhooks, and GROUNDSWELL_TESTDATA is not set");
+        eprintln!(
+            "SKIPPED: there is no ../shared/testdata/webhooks, and GROUNDSWELL_TESTDATA is not set"
+        );
         return;
     };
-    let index: Value = serde_json::from_slice(&fs::read(folder.join("index.json")).unwrap()).unwrap();
+    let index: Value =
+        serde_json::from_slice(&fs::read(folder.join("index.json")).unwrap()).unwrap();
     let servers = Servers::start(Setup { servers: 1, ..Setup::default() });
     let (server, mut wrong) = (servers.at(1), Vec::new());
     let entries = index["entries"].as_array().unwrap();
     for (number, entry) in entries.iter().enumerate() {
         let field = |name: &str| entry[name].as_str().unwrap_or_default();
-        let (provider, secret, body) = (field("provider"), field("secret"), fs::read(folder.join(field("file"))).unwrap());
+        let (provider, secret, body) =
+            (field("provider"), field("secret"), fs::read(folder.join(field("file"))).unwrap());
         assert_eq!(Digest::of(&body).hex(), field("sha256"));
         let name = format!("secret-{number}");
-        let mut register = vec!["forge", "set", "hub", "--provider", provider, "--url=http://127.0.0.1:1"];
+        let mut register =
+            vec!["forge", "set", "hub", "--provider", provider, "--url=http://127.0.0.1:1"];
         if !secret.is_empty() {
             set_secret(&server, &name, secret, &[]);
             register.extend(["--hook-secret", &name]);
@@ -104,21 +119,33 @@ fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_say
         let headers: BTreeMap<String, &str> =
             headers.map(|(name, value)| (name.to_lowercase(), value.as_str().unwrap())).collect();
         let sent = server.request(Method::POST, &format!("/hooks/{provider}"), |request| {
-            headers.iter().fold(request, |request, (name, value)| request.header(name, *value)).body(body.clone())
+            headers
+                .iter()
+                .fold(request, |request, (name, value)| request.header(name, *value))
+                .body(body.clone())
         });
         let (status, answer) = sent.unwrap();
         let is_good = field("expect").starts_with("accept");
-        let is_right = match headers.get("webhook-timestamp").and_then(|secs| secs.parse::<u64>().ok()) {
+        let is_right = match headers
+            .get("webhook-timestamp")
+            .and_then(|secs| secs.parse::<u64>().ok())
+        {
             // The server's clock is far from the time that was signed.
             Some(secs) => {
                 let (provider, header) =
-                    (serde_json::from_value(json!(provider)).unwrap(), |name: &str| headers.get(name).copied());
-                status == 401 && verify(provider, header, &body, secret.as_bytes(), Timestamp(secs * 1000)) == is_good
+                    (serde_json::from_value(json!(provider)).unwrap(), |name: &str| {
+                        headers.get(name).copied()
+                    });
+                status == 401
+                    && verify(provider, header, &body, secret.as_bytes(), Timestamp(secs * 1000))
+                        == is_good
             }
             None if is_good => status == 200 && is_understood(field("event"), &answer),
             None => status == 401,
         };
-        wrong.extend((!is_right).then(|| format!("{number} {}: {}, but {status} {answer}", field("file"), field("expect"))));
+        wrong.extend((!is_right).then(|| {
+            format!("{number} {}: {}, but {status} {answer}", field("file"), field("expect"))
+        }));
     }
     eprintln!("{} of {} deliveries as expected", entries.len() - wrong.len(), entries.len());
     assert!(wrong.is_empty() && !entries.is_empty(), "{wrong:#?}");
@@ -127,8 +154,12 @@ fn recorded_deliveries_of_real_forges_are_accepted_or_refused_as_their_index_say
 /// Whether an answer names the repository, and the ref or pull request, of an event that has them.
 fn is_understood(event: &str, answer: &Value) -> bool {
     let subject = match event {
-        "push" | "tag_push" | "create" | "delete" | "repo:push" | "repo:refs_changed" => &answer["event"]["push"][0],
-        "pull_request" | "merge_request" | "pullrequest:created" | "pr:opened" => &answer["event"]["pull_request"],
+        "push" | "tag_push" | "create" | "delete" | "repo:push" | "repo:refs_changed" => {
+            &answer["event"]["push"][0]
+        }
+        "pull_request" | "merge_request" | "pullrequest:created" | "pr:opened" => {
+            &answer["event"]["pull_request"]
+        }
         _ => return true,
     };
     subject.is_object() && answer["repository"].is_string()
@@ -143,15 +174,29 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     let servers = cluster(1, &forges);
     let (server, trunk) = (servers.at(1), "refs/heads/trunk");
     let commit = |git_ref: &str, script: &str| forges.commit("github", git_ref, &file(script));
-    let shows = |words: &str| server.wait_until(words, |server| server.ok(&["trigger", "show", "shop"]).contains(words));
-    let has_status = |commit: &str, state: &str| server.wait_until(state, |_| forges.status("github", commit)["state"] == state);
+    let shows = |words: &str| {
+        server.wait_until(words, |server| server.ok(&["trigger", "show", "shop"]).contains(words))
+    };
+    let has_status = |commit: &str, state: &str| {
+        server.wait_until(state, |_| forges.status("github", commit)["state"] == state)
+    };
     let (first, old_fork) = (commit(trunk, "echo 1"), commit("refs/pull/1/head", "false"));
     server.ok(&["pipeline", "create", "shop", "--url", &forges.source("github")]);
     shows("builds no pushes");
-    assert_eq!(deliver(&server, "github/shop", push_event("github", &first)), Some(401), "a hook without a secret");
-    assert!(!server.swell(&["trigger", "set", "shop", "--hook-secret=token"]).status.success(), "not a secret for this hook");
-    let by_developer =
-        server.command().env("SWELL_TOKEN", server.token("developer")).args(["trigger", "set", "shop", "--forks"]).output();
+    assert_eq!(
+        deliver(&server, "github/shop", push_event("github", &first)),
+        Some(401),
+        "a hook without a secret"
+    );
+    assert!(
+        !server.swell(&["trigger", "set", "shop", "--hook-secret=token"]).status.success(),
+        "not a secret for this hook"
+    );
+    let by_developer = server
+        .command()
+        .env("SWELL_TOKEN", server.token("developer"))
+        .args(["trigger", "set", "shop", "--forks"])
+        .output();
     assert_eq!(by_developer.unwrap().status.code(), Some(8));
 
     server.ok(&["trigger", "set", "shop", "--hook-secret=hook", "--forks"]);
@@ -162,8 +207,15 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     assert_eq!(deliver(&server, "github/shop", push_event("github", &pushed)), Some(202));
     built(&server, "shop", &pushed, "ready-to-deploy");
     let form = format!("payload=%7B%22ref%22:+%22{trunk}%22,%22after%22:%22{old_fork}%22%7D");
-    assert_eq!(deliver(&server, "github/shop", ("push", form)), Some(202), "a lie, which builds nothing");
-    assert!(matches!(deliver(&server, "github/shop", ("push", " ".repeat((25 << 20) + 1))), Some(413) | None));
+    assert_eq!(
+        deliver(&server, "github/shop", ("push", form)),
+        Some(202),
+        "a lie, which builds nothing"
+    );
+    assert!(matches!(
+        deliver(&server, "github/shop", ("push", " ".repeat((25 << 20) + 1))),
+        Some(413) | None
+    ));
 
     // A pull request from before forks were built is built only by its delivery.
     register(&server, &forges, "github");
@@ -184,11 +236,17 @@ fn pipeline_follows_its_hook_and_polls_and_a_fork_gets_a_status_but_no_release()
     has_status(&first, "success");
     has_status(&fork, "success");
     git(&forges.repository("github"), &["update-ref", trunk, &fork]);
-    assert_eq!(built(&server, "shop", &fork, "ready-to-deploy")["git_ref"], trunk, "once merged it is built again");
+    assert_eq!(
+        built(&server, "shop", &fork, "ready-to-deploy")["git_ref"],
+        trunk,
+        "once merged it is built again"
+    );
     assert_eq!(all_builds(&server).len(), 6);
     let trigger = server.get("/v1/pipelines/shop/trigger");
     assert!(
-        trigger["default_ref"] == trunk && trigger["poll_failure"].is_null() && trigger["status_failure"].is_null(),
+        trigger["default_ref"] == trunk
+            && trigger["poll_failure"].is_null()
+            && trigger["status_failure"].is_null(),
         "{trigger}"
     );
     assert!(!server.log().contains(TOKEN) && !server.log().contains(HOOK_SECRET));
@@ -206,23 +264,33 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
         register(&servers.at(1), &forges, provider);
         servers.at(1).ok(&["pipeline", "create", provider, "--url", &forges.source(provider)]);
     }
-    let (mut heads, mut answers, mut accepted) = (BTreeMap::new(), BTreeMap::<_, u64>::new(), BTreeSet::new());
+    let (mut heads, mut answers, mut accepted) =
+        (BTreeMap::new(), BTreeMap::<_, u64>::new(), BTreeSet::new());
     let (mut kills, mut slowest) = (0, Duration::ZERO);
     for first in (0..total).step_by(ROUND as usize) {
         for number in first..total.min(first + ROUND) {
             let provider = PROVIDERS[number as usize % PROVIDERS.len()];
-            let head = forges.commit(provider, "refs/heads/trunk", &file(&format!("echo {number}")));
+            let head =
+                forges.commit(provider, "refs/heads/trunk", &file(&format!("echo {number}")));
             let before = heads.insert(provider, head.clone());
-            // The last of a round is among the tenth that is lost. Another tenth is followed by an older one.
+            // The last of a round is among the tenth that is lost. Another tenth is followed by an
+            // older one.
             let late = before.filter(|_| number % 10 == 4);
             for commit in (number % 10 != 9).then_some(head).into_iter().chain(late) {
-                let hook = if number % 2 == 0 { provider.to_owned() } else { format!("{provider}/{provider}") };
-                let status = deliver(&servers.at(1 + dice.below(3)), &hook, push_event(provider, &commit));
+                let hook = if number % 2 == 0 {
+                    provider.to_owned()
+                } else {
+                    format!("{provider}/{provider}")
+                };
+                let status =
+                    deliver(&servers.at(1 + dice.below(3)), &hook, push_event(provider, &commit));
                 *answers.entry(status).or_default() += 1;
                 accepted.extend((status == Some(202)).then_some(hook));
             }
             if number % 100 == 70 {
-                servers.restart(["server-1", "server-2", "server-3", "runner-1"][dice.below(4) as usize]);
+                servers.restart(
+                    ["server-1", "server-2", "server-3", "runner-1"][dice.below(4) as usize],
+                );
                 kills += 1;
             }
         }
@@ -234,7 +302,10 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
             built(&servers.at(1), provider, head, "ready-to-deploy");
         }
         slowest = slowest.max(returned.elapsed());
-        assert!(slowest < BUILT_WITHIN, "the heads of the round from push {first} took {slowest:?}");
+        assert!(
+            slowest < BUILT_WITHIN,
+            "the heads of the round from push {first} took {slowest:?}"
+        );
     }
     for (provider, head) in heads.iter().filter(|(provider, _)| **provider != "gogs") {
         let (state, field) = match *provider {
@@ -242,12 +313,24 @@ fn each_head_of_seven_forges_is_built_once_and_gets_its_status_through_lost_deli
             "gitlab" => ("success", "name"),
             _ => ("success", "context"),
         };
-        servers.wait_until(&format!("{provider} has the status"), |_| forges.status(provider, head)["state"] == state);
+        servers.wait_until(&format!("{provider} has the status"), |_| {
+            forges.status(provider, head)["state"] == state
+        });
         assert_eq!(forges.status(provider, head)[field], format!("swell/{provider}"));
     }
     let builds = all_builds(&servers.at(1));
-    eprintln!("{total} pushes, {kills} kills, answers {answers:?}, {} builds, heads built within {slowest:?}", builds.len());
-    assert_eq!(BTreeSet::from_iter(builds.iter().map(|build| build["commit"].as_str())).len(), builds.len(), "none twice");
-    assert!(answers.keys().all(|status| matches!(status, None | Some(200 | 202 | 503 | 504))), "{answers:?}");
+    eprintln!(
+        "{total} pushes, {kills} kills, answers {answers:?}, {} builds, heads built within {slowest:?}",
+        builds.len()
+    );
+    assert_eq!(
+        BTreeSet::from_iter(builds.iter().map(|build| build["commit"].as_str())).len(),
+        builds.len(),
+        "none twice"
+    );
+    assert!(
+        answers.keys().all(|status| matches!(status, None | Some(200 | 202 | 503 | 504))),
+        "{answers:?}"
+    );
     assert_eq!(accepted.len(), 2 * PROVIDERS.len(), "{accepted:?}");
 }

@@ -1,4 +1,5 @@
-//! `swell upgrade` on a program of the test, with bundles that OpenSSL signed as it does for `cargo xtask dist`.
+//! `swell upgrade` on a program of the test, with bundles that OpenSSL signed as it does for
+//! `cargo xtask dist`.
 
 use std::process::Command;
 
@@ -22,7 +23,9 @@ const BUNDLES: &str = r#"
 #[test]
 fn upgrade_switches_only_to_a_signed_program_that_runs_and_can_go_back() {
     let folder = tempfile::tempdir().unwrap();
-    assert!(Command::new("sh").args(["-ec", BUNDLES]).current_dir(&folder).status().unwrap().success());
+    assert!(
+        Command::new("sh").args(["-ec", BUNDLES]).current_dir(&folder).status().unwrap().success()
+    );
     for (arguments, code, expected, installed) in [
         ("--back", 1, "no upgrade to undo", "1.9.0"),
         ("foreign", 1, "not signed with the key", "1.9.0"),
@@ -40,10 +43,21 @@ fn upgrade_switches_only_to_a_signed_program_that_runs_and_can_go_back() {
         ("old --allow-older", 0, "to 1.9.0", "1.9.0"),
     ] {
         let line = format!("upgrade --program swell --public-key ours.pub {arguments}");
-        let output = Command::new(SWELL).args(line.split(' ')).current_dir(&folder).output().unwrap();
+        let output =
+            Command::new(SWELL).args(line.split(' ')).current_dir(&folder).output().unwrap();
         let said = text(&output.stdout) + &text(&output.stderr);
-        assert!(output.status.code() == Some(code) && said.contains(expected), "{arguments}: {}: {said}", output.status);
-        assert_eq!(text(&Command::new(folder.path().join("swell")).output().unwrap().stdout), format!("swell {installed}\n"));
-        assert!(!folder.path().join("ran").exists() && !folder.path().join("swell.next").exists(), "{arguments}");
+        assert!(
+            output.status.code() == Some(code) && said.contains(expected),
+            "{arguments}: {}: {said}",
+            output.status
+        );
+        assert_eq!(
+            text(&Command::new(folder.path().join("swell")).output().unwrap().stdout),
+            format!("swell {installed}\n")
+        );
+        assert!(
+            !folder.path().join("ran").exists() && !folder.path().join("swell.next").exists(),
+            "{arguments}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Someone else's server: lighttpd, its upstream release taken from Debian's source packages, unmodified except for a `swell.toml`.
+//! Someone else's server: lighttpd, its upstream release taken from Debian's source packages,
+//! unmodified except for a `swell.toml`.
 
 use std::{path::Path, process::Command};
 
@@ -86,9 +87,17 @@ fn an_upstream_server_builds_passes_its_tests_and_runs_beside_another_pipeline()
     assert_eq!(build["state"], "ready-to-deploy", "{build:#}");
     let phases = build["attempts"][0]["phases"].as_array().unwrap();
     let tested = phases.iter().find(|phase| phase["phase"] == "test").unwrap();
-    assert_eq!((&tested["exit_code"], &tested["skipped"]), (&0.into(), &false.into()), "its own tests ran: {tested}");
+    assert_eq!(
+        (&tested["exit_code"], &tested["skipped"]),
+        (&0.into(), &false.into()),
+        "its own tests ran: {tested}"
+    );
     let log = dev.ok(&["logs", build["id"].as_str().unwrap()]);
-    assert!(log.contains("PASS: run-tests.pl"), "its own tests passed: {}", &log[log.len().saturating_sub(2000)..]);
+    assert!(
+        log.contains("PASS: run-tests.pl"),
+        "its own tests passed: {}",
+        &log[log.len().saturating_sub(2000)..]
+    );
 
     let rollout = dev.ended_rollout("lighttpd", 0);
     assert_eq!(rollout["state"], "deployed", "{rollout:#}");
@@ -103,7 +112,11 @@ fn an_upstream_server_builds_passes_its_tests_and_runs_beside_another_pipeline()
     let pair = dev.ended_rollout("pair", 0);
     assert_eq!(pair["state"], "deployed", "{pair:#}");
     let (status, page) = ask(dev.gateway, host, "/").unwrap();
-    assert_eq!((status, page.trim()), (200, "served by lighttpd"), "the other pipeline's service is untouched");
+    assert_eq!(
+        (status, page.trim()),
+        (200, "served by lighttpd"),
+        "the other pipeline's service is untouched"
+    );
     dev.stop();
     assert_eq!(dev.left_behind(), Vec::<String>::new());
 }

@@ -1,4 +1,5 @@
-//! A stand-in for Vault with one path in a key-value store of version 2, which records what it is asked.
+//! A stand-in for Vault with one path in a key-value store of version 2, which records what it is
+//! asked.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -29,7 +30,8 @@ pub struct Vault {
 
 impl Vault {
     pub fn start() -> Self {
-        let (listener, store) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Mutex::new(Store::default())));
+        let (listener, store) =
+            (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Mutex::new(Store::default())));
         let (address, weak) = (listener.local_addr().unwrap(), Arc::downgrade(&store));
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -44,7 +46,11 @@ impl Vault {
 
     /// The table for the file of a server.
     pub fn settings(&self) -> String {
-        format!("[vault]\naddress = \"http://{}\"\ntoken_file = {:?}\n", self.address, self.token_file.path())
+        format!(
+            "[vault]\naddress = \"http://{}\"\ntoken_file = {:?}\n",
+            self.address,
+            self.token_file.path()
+        )
     }
 
     /// Counts the requests that contain `part`.
@@ -62,20 +68,33 @@ impl Drop for Vault {
 
 fn answer(mut stream: TcpStream, store: &Mutex<Store>) {
     stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-    let head: Vec<String> = BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-    let Some(request) = head.first().and_then(|line| line.strip_suffix(" HTTP/1.1")) else { return };
+    let head: Vec<String> = BufReader::new(&stream)
+        .lines()
+        .map_while(Result::ok)
+        .take_while(|line| !line.is_empty())
+        .collect();
+    let Some(request) = head.first().and_then(|line| line.strip_suffix(" HTTP/1.1")) else {
+        return;
+    };
     let mut store = store.lock().unwrap();
     store.requests.push(request.to_owned());
     let (path, version) = request
         .split_once("?version=")
-        .map_or((request, store.versions.len()), |(path, version)| (path, version.parse().unwrap()));
+        .map_or((request, store.versions.len()), |(path, version)| {
+            (path, version.parse().unwrap())
+        });
     let (status, body) = match path {
         _ if store.is_sealed => (503, json!({ "errors": ["Vault is sealed"] })),
-        _ if !head.contains(&format!("x-vault-token: {TOKEN}")) => (403, json!({ "errors": ["permission denied"] })),
-        "POST /v1/auth/token/renew-self" => (200, json!({ "auth": { "lease_duration": 6, "renewable": true } })),
-        "GET /v1/secret/data/shop" => {
-            (200, json!({ "data": { "data": { "key": store.versions[version - 1] }, "metadata": { "version": version } } }))
+        _ if !head.contains(&format!("x-vault-token: {TOKEN}")) => {
+            (403, json!({ "errors": ["permission denied"] }))
         }
+        "POST /v1/auth/token/renew-self" => {
+            (200, json!({ "auth": { "lease_duration": 6, "renewable": true } }))
+        }
+        "GET /v1/secret/data/shop" => (
+            200,
+            json!({ "data": { "data": { "key": store.versions[version - 1] }, "metadata": { "version": version } } }),
+        ),
         _ => (404, json!({ "errors": [] })),
     };
     write!(stream, "HTTP/1.1 {status} Answer\r\nconnection: close\r\n\r\n{body}").ok();

@@ -1,5 +1,6 @@
-//! Three servers at work: two pipelines serve on a fleet, users ask for their pages, and clients of each server use one register. Checks
-//! all that must hold whatever happens; must not know which faults do.
+//! Three servers at work: two pipelines serve on a fleet, users ask for their pages, and clients of
+//! each server use one register. Checks all that must hold whatever happens; must not know which
+//! faults do.
 
 use std::{
     sync::{
@@ -38,8 +39,8 @@ impl<F: Fn()> Drop for Finally<F> {
 }
 
 impl Workload {
-    /// Deploys a first version, runs `disturb` among users and clients, and checks. `disturb` must heal what it breaks, and count each of
-    /// `kinds` in the ledger.
+    /// Deploys a first version, runs `disturb` among users and clients, and checks. `disturb` must
+    /// heal what it breaks, and count each of `kinds` in the ledger.
     pub fn run(setup: Setup, kinds: &[&'static str], disturb: impl FnOnce(&Self)) {
         let servers = Servers::start(Setup { links: true, ..setup });
         let first = servers.at(1);
@@ -49,11 +50,16 @@ impl Workload {
         (0..PIPELINES.len()).for_each(|pipeline| work.push(pipeline, 1, Version::Good));
         work.assert_right_endings(1);
 
-        let (users, is_over) = (Traffic::start_on_all(first.gateway, &PIPELINES.map(host), 1), &AtomicBool::new(false));
+        let (users, is_over) = (
+            Traffic::start_on_all(first.gateway, &PIPELINES.map(host), 1),
+            &AtomicBool::new(false),
+        );
         std::thread::scope(|scope| {
             let _end = Finally(|| is_over.store(true, Ordering::Relaxed));
             for server in work.servers.numbers() {
-                scope.spawn(move || work.use_register(&work.servers.at(server), Dice::new(server), is_over));
+                scope.spawn(move || {
+                    work.use_register(&work.servers.at(server), Dice::new(server), is_over)
+                });
             }
             disturb(work);
             work.servers.assert_all_run();
@@ -61,13 +67,22 @@ impl Workload {
         });
         let (met, mut ledger) = (users.stop(), work.ledger.lock().unwrap());
         ledger.users_met(&met);
-        assert!(met.failures.is_empty(), "users noticed, first: {:?}", &met.failures[..met.failures.len().min(20)]);
+        assert!(
+            met.failures.is_empty(),
+            "users noticed, first: {:?}",
+            &met.failures[..met.failures.len().min(20)]
+        );
         for server in work.servers.numbers() {
             work.register.read_until_answered(&work.servers.at(server));
             work.register.write_until_acknowledged(&work.servers.at(server));
-            work.pushers.iter().for_each(|pusher| pusher.lock().unwrap().assert_nothing_repeated(&work.servers.at(server)));
+            work.pushers.iter().for_each(|pusher| {
+                pusher.lock().unwrap().assert_nothing_repeated(&work.servers.at(server))
+            });
         }
-        work.register.check().and_then(|()| work.servers.compare_chains()).unwrap_or_else(|why| panic!("{why}"));
+        work.register
+            .check()
+            .and_then(|()| work.servers.compare_chains())
+            .unwrap_or_else(|why| panic!("{why}"));
         let log = first.log();
         assert_eq!(log.lines().find(|line| line.contains("panicked at")), None);
         work.register.kinds().into_iter().for_each(|kind| ledger.injected(kind, 1));
@@ -96,7 +111,8 @@ impl Workload {
     #[track_caller]
     pub fn assert_right_ending(&self, pipeline: usize, server: u64) {
         let client = self.servers.at(server);
-        let ending = self.pushers[pipeline].lock().unwrap().assert_right_ending(&client, &[client.gateway]);
+        let ending =
+            self.pushers[pipeline].lock().unwrap().assert_right_ending(&client, &[client.gateway]);
         self.ledger.lock().unwrap().ended(ending);
     }
 

@@ -1,5 +1,5 @@
-//! `cargo xtask chaos`: the long forms of the whole system's fault tests, and a table of what was injected. Knows neither faults nor how
-//! they are made.
+//! `cargo xtask chaos`: the long forms of the whole system's fault tests, and a table of what was
+//! injected. Knows neither faults nor how they are made.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -69,9 +69,16 @@ fn seconds(text: &str) -> Option<u64> {
 
 /// Runs the tests that `options` ask for.
 pub fn run(options: &Options) -> Result<()> {
-    let chosen = [(options.seeds, "test(/^chaos::/)"), (options.moments, "test(/^switch_outage::/)")];
-    let tests: Vec<&str> = chosen.iter().filter(|(count, _)| *count > 0).map(|(_, test)| *test).collect();
-    let values = [("SEED", options.seed), ("SEEDS", options.seeds), ("MOMENTS", options.moments), ("AWAY_S", options.away_secs)];
+    let chosen =
+        [(options.seeds, "test(/^chaos::/)"), (options.moments, "test(/^switch_outage::/)")];
+    let tests: Vec<&str> =
+        chosen.iter().filter(|(count, _)| *count > 0).map(|(_, test)| *test).collect();
+    let values = [
+        ("SEED", options.seed),
+        ("SEEDS", options.seeds),
+        ("MOMENTS", options.moments),
+        ("AWAY_S", options.away_secs),
+    ];
     run_counted(&tests, &values)
 }
 
@@ -81,12 +88,18 @@ pub fn run_counted(tests: &[&str], values: &[(&str, u64)]) -> Result<()> {
     tools::install(&[&tools::NEXTEST])?;
     let ledger = steps::target_dir()?.join("faults.jsonl");
     if let Err(error) = fs::remove_file(&ledger) {
-        ensure!(error.kind() == std::io::ErrorKind::NotFound, "cannot remove {}: {error}", ledger.display());
+        ensure!(
+            error.kind() == std::io::ErrorKind::NotFound,
+            "cannot remove {}: {error}",
+            ledger.display()
+        );
     }
-    let line = format!("nextest run {SELECTION} --profile full --test system --no-capture --no-fail-fast");
+    let line =
+        format!("nextest run {SELECTION} --profile full --test system --no-capture --no-fail-fast");
     let mut command = steps::cargo_without_ccache(&line)?;
     command.args(["-E", &tests.join(" | ")]).env("FAULTS_LEDGER", &ledger);
-    let ran = steps::run(command.envs(values.iter().map(|(name, value)| (name, value.to_string()))));
+    let ran =
+        steps::run(command.envs(values.iter().map(|(name, value)| (name, value.to_string()))));
     let summed = sum(&fs::read_to_string(&ledger).unwrap_or_default())?;
     print!("\n{}", shown(&summed).text());
     ran?;
@@ -106,9 +119,11 @@ struct Summed {
 fn sum(ledger: &str) -> Result<Summed> {
     let mut summed = Summed::default();
     for line in ledger.lines() {
-        let line: Value = serde_json::from_str(line).context("a test kept a ledger that is not JSON")?;
+        let line: Value =
+            serde_json::from_str(line).context("a test kept a ledger that is not JSON")?;
         summed.lines += 1;
-        for (name, counts) in [("injected", &mut summed.injected), ("endings", &mut summed.endings)] {
+        for (name, counts) in [("injected", &mut summed.injected), ("endings", &mut summed.endings)]
+        {
             for (kind, times) in line[name].as_object().into_iter().flatten() {
                 *counts.entry(kind.clone()).or_default() += times.as_u64().unwrap_or_default();
             }
@@ -131,10 +146,30 @@ fn shown(summed: &Summed) -> Table {
 
 /// Nothing is shown by what did not happen.
 fn check(summed: &Summed, tests: usize, ledger: &Path) -> Result<()> {
-    ensure!(summed.lines == tests, "{} tests ran, and {} wrote to {}", tests, summed.lines, ledger.display());
-    let missing: Vec<&str> = summed.injected.iter().filter(|(_, times)| **times == 0).map(|(kind, _)| kind.as_str()).collect();
-    ensure!(missing.is_empty() && !summed.injected.is_empty(), "never injected: {}", missing.join(", "));
-    ensure!(summed.requests > 0 && summed.failed == 0, "{} of {} requests failed", summed.failed, summed.requests);
+    ensure!(
+        summed.lines == tests,
+        "{} tests ran, and {} wrote to {}",
+        tests,
+        summed.lines,
+        ledger.display()
+    );
+    let missing: Vec<&str> = summed
+        .injected
+        .iter()
+        .filter(|(_, times)| **times == 0)
+        .map(|(kind, _)| kind.as_str())
+        .collect();
+    ensure!(
+        missing.is_empty() && !summed.injected.is_empty(),
+        "never injected: {}",
+        missing.join(", ")
+    );
+    ensure!(
+        summed.requests > 0 && summed.failed == 0,
+        "{} of {} requests failed",
+        summed.failed,
+        summed.requests
+    );
     Ok(())
 }
 
@@ -148,25 +183,39 @@ mod tests {
     fn chaos_options_choose_seeds_moments_or_both() {
         let options = |seed, seeds, moments, away_secs| Options { seed, seeds, moments, away_secs };
         assert_eq!(Options::parse(&[]).unwrap(), options(1, 50, 50, 120));
-        assert_eq!(Options::parse(&["--seeds", "7", "--seed", "3"]).unwrap(), options(3, 7, 0, 120));
-        assert_eq!(Options::parse(&["--moments", "5", "--away", "90s"]).unwrap(), options(1, 0, 5, 90));
+        assert_eq!(
+            Options::parse(&["--seeds", "7", "--seed", "3"]).unwrap(),
+            options(3, 7, 0, 120)
+        );
+        assert_eq!(
+            Options::parse(&["--moments", "5", "--away", "90s"]).unwrap(),
+            options(1, 0, 5, 90)
+        );
         assert_eq!(Options::parse(&["--away", "2m"]).unwrap(), options(1, 50, 50, 120));
         for wrong in [&["--seeds"][..], &["--seeds", "0"], &["--away", "x"], &["--fast"]] {
             let error = Options::parse(wrong).unwrap_err();
-            assert!(error.is::<crate::Usage>() || error.downcast_ref::<crate::Usage>().is_some(), "{wrong:?}: {error:#}");
+            assert!(
+                error.is::<crate::Usage>() || error.downcast_ref::<crate::Usage>().is_some(),
+                "{wrong:?}: {error:#}"
+            );
         }
     }
 
     #[test]
     fn chaos_ledgers_are_summed_and_missing_faults_fail() {
-        let line = r#"{"injected":{"killed server":2},"endings":{"deployed":5},"requests":10,"failed":0}"#;
+        let line =
+            r#"{"injected":{"killed server":2},"endings":{"deployed":5},"requests":10,"failed":0}"#;
         let both = sum(&format!("{line}\n{line}\n")).unwrap();
         let table = "WHAT              TIMES\nkilled server         4\nrollout deployed     10\nrequest sent         20\nrequest failed        0\n";
         assert_eq!(shown(&both).text(), table);
         let ledger = Path::new("ledger");
         check(&both, 2, ledger).unwrap();
         assert!(check(&both, 3, ledger).is_err());
-        for wrong in [line.replace(":2}", ":0}"), line.replace("\"failed\":0", "\"failed\":1"), line.replace(":10", ":0")] {
+        for wrong in [
+            line.replace(":2}", ":0}"),
+            line.replace("\"failed\":0", "\"failed\":1"),
+            line.replace(":10", ":0"),
+        ] {
             assert!(check(&sum(&wrong).unwrap(), 1, ledger).is_err(), "{wrong}");
         }
     }

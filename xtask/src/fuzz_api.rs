@@ -1,5 +1,5 @@
-//! `cargo xtask fuzz-api`: schemathesis makes requests from `/openapi.json`, valid ones and others, and holds a running server's answers to
-//! it. Knows nothing of single endpoints.
+//! `cargo xtask fuzz-api`: schemathesis makes requests from `/openapi.json`, valid ones and others,
+//! and holds a running server's answers to it. Knows nothing of single endpoints.
 
 use std::{env, fs, path::PathBuf, process::Command};
 
@@ -10,10 +10,12 @@ use crate::{Usage, demo::cluster::Cluster, product, setup, steps, tools};
 /// Pinned: another version has other checks.
 const SCHEMATHESIS: &str = "schemathesis==4.32.5";
 
-/// The command by which this program runs again in a network namespace, where addresses that are made up reach nothing.
+/// The command by which this program runs again in a network namespace, where addresses that are
+/// made up reach nothing.
 pub const ISOLATED: &str = "fuzz-api-isolated";
 
-/// A service that is deployed before, so that there is a build, a release and a rollout to ask about.
+/// A service that is deployed before, so that there is a build, a release and a rollout to ask
+/// about.
 const PIPELINE_FILE: &str = r#"
 [build]
 run = "true"
@@ -42,11 +44,16 @@ fn environment() -> Result<PathBuf> {
 /// Installs and builds what is needed, and goes on without a network.
 pub fn run(arguments: &[&str]) -> Result<()> {
     cases(arguments)?;
-    ensure!(setup::is_root(), Usage("fuzz-api needs root, for a network namespace and an agent".to_owned()));
+    ensure!(
+        setup::is_root(),
+        Usage("fuzz-api needs root, for a network namespace and an agent".to_owned())
+    );
     setup::run(setup::Purpose::Test)?;
     steps::run(tools::pip_install(&environment()?)?.arg(SCHEMATHESIS))?;
     product::build_for_tests()?;
-    steps::run(Command::new("unshare").arg("--net").arg(env::current_exe()?).arg(ISOLATED).args(arguments))
+    steps::run(
+        Command::new("unshare").arg("--net").arg(env::current_exe()?).arg(ISOLATED).args(arguments),
+    )
 }
 
 /// Starts a cluster and lets schemathesis try it. Its folder stays after a failure.
@@ -58,16 +65,22 @@ pub fn run_isolated(arguments: &[&str]) -> Result<()> {
     let document = cluster.get("/openapi.json")?;
     let operations = document.to_string().matches("\"responses\":").count();
     // Operations with few inputs run out of cases early.
-    let examples = format!("--max-examples={}", (cases(arguments)? * 3 / 2).div_ceil(operations.max(1)));
+    let examples =
+        format!("--max-examples={}", (cases(arguments)? * 3 / 2).div_ceil(operations.max(1)));
     let spare = cluster.json(&["token", "create", "spare", "--role", "viewer"])?;
     // Links get a time of their own: one pass follows few of them.
-    for phases in [["--phases=coverage,fuzzing", &examples], ["--phases=stateful", "--max-time=180"]] {
+    for phases in
+        [["--phases=coverage,fuzzing", &examples], ["--phases=stateful", "--max-time=180"]]
+    {
         let mut command = Command::new(environment()?.join("bin/schemathesis"));
         command.env_clear().env("SWELL_TOKEN", cluster.admin_token()).current_dir(&folder);
         command.env("SPARE_TOKEN_ID", spare["id"].as_str().context("a token without an id")?);
         command.arg("--config-file").arg(steps::root().join("xtask/schemathesis.toml"));
-        command.args(["run", &format!("http://{}/openapi.json", cluster.api), "--checks", "all"]).args(phases);
-        steps::run(&mut command).with_context(|| format!("the server's log and data are in {}", folder.display()))?;
+        command
+            .args(["run", &format!("http://{}/openapi.json", cluster.api), "--checks", "all"])
+            .args(phases);
+        steps::run(&mut command)
+            .with_context(|| format!("the server's log and data are in {}", folder.display()))?;
     }
     cluster.ok(&["whoami"]).context("the token stopped working, so later cases tried nothing")?;
     cluster.stop()?;

@@ -1,4 +1,5 @@
-//! `cargo xtask install`: builds the program of the demo and copies it to a directory of programs. Knows nothing of packages or services.
+//! `cargo xtask install`: builds the program of the demo and copies it to a directory of programs.
+//! Knows nothing of packages or services.
 
 use std::{
     env,
@@ -16,21 +17,26 @@ use crate::{
 /// Installs `swell` into the directory `to`, by default the one into which cargo installs programs.
 pub fn run(to: Option<&str>) -> Result<()> {
     let directory = to.map(PathBuf::from).or_else(steps::cargo_bin_dir);
-    let directory = directory.ok_or_else(|| Usage("HOME is not set: choose a directory with --to DIR".to_owned()))?;
-    let directory = absolute(&directory).with_context(|| format!("failed to resolve `{}`", directory.display()))?;
+    let directory = directory
+        .ok_or_else(|| Usage("HOME is not set: choose a directory with --to DIR".to_owned()))?;
+    let directory = absolute(&directory)
+        .with_context(|| format!("failed to resolve `{}`", directory.display()))?;
     let mut steps = Steps::default();
     steps.step("set-up", || setup::run(setup::Purpose::Build))?;
     steps.step("build", || product::build_for_users().map(drop))?;
     let installed = install(&product::program()?, &directory)?;
     println!("\nInstalled {}", installed.display());
-    println!("This build is not optimized. For production, make a package with `cargo xtask dist`.");
+    println!(
+        "This build is not optimized. For production, make a package with `cargo xtask dist`."
+    );
     if !env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|entry| entry == directory) {
         println!("{} is not on your PATH. Add it to run `swell` by name.", directory.display());
     }
     Ok(())
 }
 
-/// Replaces `swell` in `directory` by a rename, so that a running `swell` keeps its file and nobody starts a partial copy.
+/// Replaces `swell` in `directory` by a rename, so that a running `swell` keeps its file and nobody
+/// starts a partial copy.
 fn install(program: &Path, directory: &Path) -> Result<PathBuf> {
     let installed = directory.join("swell");
     let partial = directory.join(format!(".swell-{}.partial", std::process::id()));
@@ -38,7 +44,10 @@ fn install(program: &Path, directory: &Path) -> Result<PathBuf> {
         fs::create_dir_all(directory)?;
         fs::copy(program, &partial)?;
         // The build for tests writes to the same path as the build for users.
-        ensure!(!product::has_planted_bugs(&partial)?, "a build for tests replaced the program meanwhile; try again");
+        ensure!(
+            !product::has_planted_bugs(&partial)?,
+            "a build for tests replaced the program meanwhile; try again"
+        );
         File::open(&partial)?.sync_all()?;
         Ok(fs::rename(&partial, &installed)?)
     };

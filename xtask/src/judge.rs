@@ -1,4 +1,5 @@
-//! `cargo xtask judge`: runs the simulation of the judge, and keeps its table and its plot. Knows nothing of what is simulated.
+//! `cargo xtask judge`: runs the simulation of the judge, and keeps its table and its plot. Knows
+//! nothing of what is simulated.
 
 use std::process::{Command, Stdio};
 
@@ -15,7 +16,11 @@ pub fn run() -> Result<()> {
     steps::run(&mut steps::cargo(BUILD)?)?;
     let mut simulation = Command::new(steps::target_dir()?.join("release/examples/judge"));
     let section = steps::output(simulation.arg(steps::root().join(PLOT)).stderr(Stdio::inherit()))?;
-    let name = section.lines().next().and_then(|line| line.strip_prefix("## ")).context("the simulation printed no heading")?;
+    let name = section
+        .lines()
+        .next()
+        .and_then(|line| line.strip_prefix("## "))
+        .context("the simulation printed no heading")?;
     bench::write(&steps::root().join(bench::RESULTS), name, &section)?;
     println!("\n{section}\n\nwritten to {} and {PLOT}", bench::RESULTS);
     Ok(())

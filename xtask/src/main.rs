@@ -1,5 +1,6 @@
-//! The development commands, which `cargo xtask help` lists. The first thing that a fresh clone compiles, so it stays tiny (the
-//! standard library, anyhow and serde_json) and must not depend on the product's crate.
+//! The development commands, which `cargo xtask help` lists. The first thing that a fresh clone
+//! compiles, so it stays tiny (the standard library, anyhow and serde_json) and must not depend on
+//! the product's crate.
 
 mod bench;
 mod chaos;
@@ -56,7 +57,8 @@ Measure and document:
 
 Builds go to $CARGO_TARGET_DIR. The default is ${XDG_CACHE_HOME:-~/.cache}/groundswell/target.";
 
-/// An error that the user can fix: a wrong argument, or something that the machine lacks. The exit code is 2.
+/// An error that the user can fix: a wrong argument, or something that the machine lacks. The exit
+/// code is 2.
 #[derive(Debug)]
 struct Usage(String);
 
@@ -95,7 +97,10 @@ fn run(arguments: &[&str]) -> anyhow::Result<()> {
             println!("{USAGE}");
             Ok(())
         }
-        _ => Err(Usage(format!("`{}` is not a valid command\n\n{USAGE}", arguments.join(" "))).into()),
+        _ => {
+            Err(Usage(format!("`{}` is not a valid command\n\n{USAGE}", arguments.join(" ")))
+                .into())
+        }
     }
 }
 

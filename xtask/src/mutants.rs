@@ -1,5 +1,5 @@
-//! `cargo xtask mutants`: runs cargo-mutants, which changes the code in small ways and lists the changes that no test notices.
-//! `.cargo/mutants.toml` says which changes are left out, and why.
+//! `cargo xtask mutants`: runs cargo-mutants, which changes the code in small ways and lists the
+//! changes that no test notices. `.cargo/mutants.toml` says which changes are left out, and why.
 
 use anyhow::Result;
 
@@ -8,7 +8,8 @@ use crate::{steps, tools};
 /// The rules, without their simulation, which would take longer than all other tests.
 const DEFAULT_PACKAGE: &str = "--package swell-model --features testing";
 
-/// Nobody reads a backtrace or the smallest failing case. Generated cases are the same for each mutant and in each run.
+/// Nobody reads a backtrace or the smallest failing case. Generated cases are the same for each
+/// mutant and in each run.
 const ENVIRONMENT: [(&str, &str); 6] = [
     ("CARGO_INCREMENTAL", "1"),
     ("CARGO_PROFILE_DEV_DEBUG", "false"),
@@ -21,10 +22,13 @@ const ENVIRONMENT: [(&str, &str); 6] = [
 /// Passes `arguments` on to cargo-mutants. Fails if a mutant survives or keeps a test from ending.
 pub fn run(arguments: &[&str]) -> Result<()> {
     tools::install(&[&tools::MUTANTS])?;
-    let names_package = |argument: &&str| ["-p", "--package", "--workspace"].iter().any(|flag| argument.starts_with(*flag));
+    let names_package = |argument: &&str| {
+        ["-p", "--package", "--workspace"].iter().any(|flag| argument.starts_with(*flag))
+    };
     let package = if arguments.iter().any(names_package) { "" } else { DEFAULT_PACKAGE };
     let mut command = steps::cargo(&format!("mutants {package}"))?;
-    // Each job builds in its own copy of the checkout. With a shared target directory, jobs would test each other's mutants.
+    // Each job builds in its own copy of the checkout. With a shared target directory, jobs would
+    // test each other's mutants.
     command.env_remove("CARGO_TARGET_DIR");
     let output = steps::target_dir()?;
     std::fs::create_dir_all(&output)?;

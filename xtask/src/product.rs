@@ -1,8 +1,10 @@
-//! Builds the unoptimized program, for tests or for users. Knows nothing of what is done with the program.
+//! Builds the unoptimized program, for tests or for users. Knows nothing of what is done with the
+//! program.
 //!
-//! Cargo unifies features over the packages that one command selects. Another selection is another set of dependencies, down to
-//! RocksDB, whose C++ alone takes longer than all the Rust. So both builds select all packages, and they differ only in the
-//! feature `planted-bugs`, which changes no third-party crate.
+//! Cargo unifies features over the packages that one command selects. Another selection is another
+//! set of dependencies, down to RocksDB, whose C++ alone takes longer than all the Rust. So both
+//! builds select all packages, and they differ only in the feature `planted-bugs`, which changes no
+//! third-party crate.
 
 use std::{
     path::{Path, PathBuf},
@@ -17,10 +19,12 @@ use crate::steps;
 /// The arguments of cargo for clippy and the tests. The program that they select has planted bugs.
 pub const SELECTION: &str = "--locked --workspace --all-features";
 
-/// [`SELECTION`] without planted bugs. `simulation` adds only tests, but without it the tests would compile `swell-model` again.
+/// [`SELECTION`] without planted bugs. `simulation` adds only tests, but without it the tests would
+/// compile `swell-model` again.
 const SELECTION_FOR_USERS: &str = "--locked --workspace --features swell-model/simulation";
 
-/// Text that a program contains only if it has planted bugs. It comes from `src/storage/src/planted_bug.rs`.
+/// Text that a program contains only if it has planted bugs. It comes from
+/// `src/storage/src/planted_bug.rs`.
 pub const PLANTED_BUGS_MARKER: &str = "planted-bug::";
 
 /// Builds the `swell` that tests run, and returns its path.
@@ -40,7 +44,8 @@ pub fn build_for_users() -> Result<PathBuf> {
 }
 
 fn build(selection: &str) -> Result<PathBuf> {
-    // With a test among the targets, dependencies have the features that those of the tests ask for, and are not compiled again for them.
+    // With a test among the targets, dependencies have the features that those of the tests ask
+    // for, and are not compiled again for them.
     steps::run(&mut steps::cargo(&format!("build {selection} --bin swell --test docs"))?)?;
     program()
 }
@@ -58,7 +63,11 @@ pub fn has_planted_bugs(program: &Path) -> Result<bool> {
     match output.status.code() {
         Some(0) => Ok(true),
         Some(1) => Ok(false),
-        _ => bail!("failed to read {}: {}", program.display(), String::from_utf8_lossy(&output.stderr).trim()),
+        _ => bail!(
+            "failed to read {}: {}",
+            program.display(),
+            String::from_utf8_lossy(&output.stderr).trim()
+        ),
     }
 }
 
@@ -73,7 +82,8 @@ impl RocksDbBuilds {
         Self { since: SystemTime::now() }
     }
 
-    /// Fails when two units of RocksDB were compiled: two steps wanted it with different features, profiles or dependencies.
+    /// Fails when two units of RocksDB were compiled: two steps wanted it with different features,
+    /// profiles or dependencies.
     pub fn expect_at_most_one(&self) -> Result<()> {
         let count = self.count(&steps::target_dir()?.join("debug/build"))?;
         ensure!(
@@ -82,16 +92,24 @@ impl RocksDbBuilds {
              Compare librocksdb-sys and its build dependencies in `cargo build --unit-graph` of each step, and see [profile.dev] \
              in Cargo.toml"
         );
-        println!("   RocksDB was compiled {}", if count == 1 { "once" } else { "before, and not again" });
+        println!(
+            "   RocksDB was compiled {}",
+            if count == 1 { "once" } else { "before, and not again" }
+        );
         Ok(())
     }
 
-    /// A build script leaves what it printed in a file of its unit's folder, written anew only when it runs.
+    /// A build script leaves what it printed in a file of its unit's folder, written anew only when
+    /// it runs.
     fn count(&self, builds: &Path) -> Result<usize> {
-        let entries = std::fs::read_dir(builds).with_context(|| format!("failed to list {}", builds.display()))?;
-        let folders = entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with("librocksdb-sys-"));
+        let entries = std::fs::read_dir(builds)
+            .with_context(|| format!("failed to list {}", builds.display()))?;
+        let folders = entries
+            .flatten()
+            .filter(|entry| entry.file_name().to_string_lossy().starts_with("librocksdb-sys-"));
         let ran = folders.filter(|folder| {
-            let output = std::fs::metadata(folder.path().join("output")).and_then(|output| output.modified());
+            let output = std::fs::metadata(folder.path().join("output"))
+                .and_then(|output| output.modified());
             output.is_ok_and(|at| at >= self.since)
         });
         Ok(ran.count())
@@ -109,7 +127,8 @@ mod tests {
 
     #[test]
     fn rocksdb_builds_count_only_what_ran_since() {
-        let folder = std::env::temp_dir().join(format!("xtask-rocksdb-builds-{}", std::process::id()));
+        let folder =
+            std::env::temp_dir().join(format!("xtask-rocksdb-builds-{}", std::process::id()));
         for name in ["librocksdb-sys-1", "librocksdb-sys-2", "zstd-sys-1"] {
             fs::create_dir_all(folder.join(name)).unwrap();
         }

@@ -1,4 +1,5 @@
-//! What a machine needs beside Rust, and how it gets it: installed with apt on Debian and Ubuntu when root, else said exactly.
+//! What a machine needs beside Rust, and how it gets it: installed with apt on Debian and Ubuntu
+//! when root, else said exactly.
 
 use std::{
     env, fs,
@@ -10,14 +11,16 @@ use anyhow::Result;
 
 use crate::{Usage, steps};
 
-/// Something needed, the Debian package that brings it, and a sign that it is there however it came.
+/// Something needed, the Debian package that brings it, and a sign that it is there however it
+/// came.
 struct Need {
     package: &'static str,
     why: &'static str,
     sign: Sign,
 }
 
-/// Something that saves time: installed where it can be, said where it cannot, never a reason to stop.
+/// Something that saves time: installed where it can be, said where it cannot, never a reason to
+/// stop.
 struct Help {
     need: Need,
     /// Who profits; `None`: everyone.
@@ -38,13 +41,18 @@ pub enum Purpose {
 enum Sign {
     /// A program on PATH or in the system's folders for programs.
     Program(&'static str),
-    /// A file whose name begins so, in one of the folders; a `*` in a folder stands for any one name.
+    /// A file whose name begins so, in one of the folders; a `*` in a folder stands for any one
+    /// name.
     File(&'static [&'static str], &'static str),
 }
 
 const NEEDS: &[Need] = &[
     Need { package: "git", why: "fetches and serves repositories", sign: Sign::Program("git") },
-    Need { package: "e2fsprogs", why: "makes the disks of builds", sign: Sign::File(&["/usr/sbin", "/sbin"], "mke2fs") },
+    Need {
+        package: "e2fsprogs",
+        why: "makes the disks of builds",
+        sign: Sign::File(&["/usr/sbin", "/sbin"], "mke2fs"),
+    },
     Need {
         package: "tzdata",
         why: "has the time zones of scheduled builds",
@@ -65,19 +73,42 @@ const NEEDS: &[Need] = &[
         package: "libclang-dev",
         why: "reads C headers for bindings",
         sign: Sign::File(
-            &["/usr/lib/llvm-*/lib", "/usr/lib/*-linux-gnu", "/usr/lib64", "/usr/lib", "/usr/local/lib"],
+            &[
+                "/usr/lib/llvm-*/lib",
+                "/usr/lib/*-linux-gnu",
+                "/usr/lib64",
+                "/usr/lib",
+                "/usr/local/lib",
+            ],
             "libclang.so",
         ),
     },
 ];
 
-/// What only tests need. Debian may start the daemons among these; tests start their own on other ports, and do not use those.
+/// What only tests need. Debian may start the daemons among these; tests start their own on other
+/// ports, and do not use those.
 const TEST_NEEDS: &[Need] = &[
     Need { package: "iproute2", why: "network namespaces in tests", sign: Sign::Program("ip") },
-    Need { package: "curl", why: "verifies certificates as other clients do", sign: Sign::Program("curl") },
-    Need { package: "git-lfs", why: "fetches large files of sources", sign: Sign::Program("git-lfs") },
-    Need { package: "openssh-server", why: "serves repositories to deploy keys", sign: Sign::File(&["/usr/sbin"], "sshd") },
-    Need { package: "docker-registry", why: "serves the images that tests pull", sign: Sign::Program("docker-registry") },
+    Need {
+        package: "curl",
+        why: "verifies certificates as other clients do",
+        sign: Sign::Program("curl"),
+    },
+    Need {
+        package: "git-lfs",
+        why: "fetches large files of sources",
+        sign: Sign::Program("git-lfs"),
+    },
+    Need {
+        package: "openssh-server",
+        why: "serves repositories to deploy keys",
+        sign: Sign::File(&["/usr/sbin"], "sshd"),
+    },
+    Need {
+        package: "docker-registry",
+        why: "serves the images that tests pull",
+        sign: Sign::Program("docker-registry"),
+    },
     Need {
         package: "busybox-static",
         why: "the shell of the images of tests",
@@ -86,29 +117,73 @@ const TEST_NEEDS: &[Need] = &[
     Need { package: "systemd", why: "checks the units", sign: Sign::Program("systemd-analyze") },
     Need { package: "openssl", why: "signs bundles", sign: Sign::Program("openssl") },
     Need { package: "perl", why: "runs scripts of tests", sign: Sign::Program("perl") },
-    Need { package: "python3", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "python3") },
-    Need { package: "chromium", why: "opens the dashboard in tests", sign: Sign::Program("chromium") },
-    Need { package: "procps", why: "finds the server that a test kills", sign: Sign::Program("pgrep") },
-    Need { package: "prometheus", why: "answers the queries of gates in tests", sign: Sign::Program("prometheus") },
+    Need {
+        package: "python3",
+        why: "a service that tests deploy",
+        sign: Sign::File(&["/usr/bin"], "python3"),
+    },
+    Need {
+        package: "chromium",
+        why: "opens the dashboard in tests",
+        sign: Sign::Program("chromium"),
+    },
+    Need {
+        package: "procps",
+        why: "finds the server that a test kills",
+        sign: Sign::Program("pgrep"),
+    },
+    Need {
+        package: "prometheus",
+        why: "answers the queries of gates in tests",
+        sign: Sign::Program("prometheus"),
+    },
 ];
 
 /// What only the slow tests and the virtual machine need.
 const FULL_TEST_NEEDS: &[Need] = &[
-    Need { package: "mmdebstrap", why: "makes the Debian that the package is tried on", sign: Sign::Program("mmdebstrap") },
-    Need { package: "qemu-system-x86", why: "emulates its machine", sign: Sign::Program("qemu-system-x86_64") },
+    Need {
+        package: "mmdebstrap",
+        why: "makes the Debian that the package is tried on",
+        sign: Sign::Program("mmdebstrap"),
+    },
+    Need {
+        package: "qemu-system-x86",
+        why: "emulates its machine",
+        sign: Sign::Program("qemu-system-x86_64"),
+    },
     Need { package: "binutils", why: "strips the program for it", sign: Sign::Program("strip") },
-    Need { package: "dpkg-dev", why: "unpacks Debian's sources in tests", sign: Sign::Program("dpkg-source") },
-    Need { package: "redis-tools", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "redis-check-rdb") },
+    Need {
+        package: "dpkg-dev",
+        why: "unpacks Debian's sources in tests",
+        sign: Sign::Program("dpkg-source"),
+    },
+    Need {
+        package: "redis-tools",
+        why: "a service that tests deploy",
+        sign: Sign::File(&["/usr/bin"], "redis-check-rdb"),
+    },
     Need { package: "pebble", why: "the ACME authority of tests", sign: Sign::Program("pebble") },
     Need { package: "umoci", why: "makes images that tests deploy", sign: Sign::Program("umoci") },
-    Need { package: "golang-go", why: "builds a project that tests deploy", sign: Sign::File(&["/usr/bin"], "go") },
+    Need {
+        package: "golang-go",
+        why: "builds a project that tests deploy",
+        sign: Sign::File(&["/usr/bin"], "go"),
+    },
     Need {
         package: "postgresql",
         why: "a database that a test's build starts",
         sign: Sign::File(&["/usr/lib/postgresql/*"], "bin"),
     },
-    Need { package: "lighttpd", why: "a service that tests deploy", sign: Sign::File(&["/usr/sbin"], "lighttpd") },
-    Need { package: "nodejs", why: "a service that tests deploy", sign: Sign::File(&["/usr/bin"], "node") },
+    Need {
+        package: "lighttpd",
+        why: "a service that tests deploy",
+        sign: Sign::File(&["/usr/sbin"], "lighttpd"),
+    },
+    Need {
+        package: "nodejs",
+        why: "a service that tests deploy",
+        sign: Sign::File(&["/usr/bin"], "node"),
+    },
     Need {
         package: "zlib1g-dev",
         why: "lighttpd, which a test builds",
@@ -134,7 +209,10 @@ const HELPS: &[Help] = &[
         need: Need {
             package: "python3-venv",
             why: "brings cargo-deny and cargo-nextest prebuilt",
-            sign: Sign::File(&["/usr/lib/python3*/ensurepip", "/usr/local/lib/python3*/ensurepip"], "__init__.py"),
+            sign: Sign::File(
+                &["/usr/lib/python3*/ensurepip", "/usr/local/lib/python3*/ensurepip"],
+                "__init__.py",
+            ),
         },
         only: Some(Purpose::Test),
     },
@@ -150,9 +228,13 @@ impl Sign {
             }
             Sign::File(folders, beginning) => {
                 // A folder may be named by the variable that the binding generator itself reads.
-                let named = env::var_os("LIBCLANG_PATH").filter(|_| *beginning == "libclang.so").map(PathBuf::from);
+                let named = env::var_os("LIBCLANG_PATH")
+                    .filter(|_| *beginning == "libclang.so")
+                    .map(PathBuf::from);
                 let folders = folders.iter().flat_map(|pattern| expand(pattern)).chain(named);
-                folders.into_iter().any(|folder| names_in(&folder).iter().any(|name| name.starts_with(beginning)))
+                folders
+                    .into_iter()
+                    .any(|folder| names_in(&folder).iter().any(|name| name.starts_with(beginning)))
             }
         }
     }
@@ -165,11 +247,17 @@ fn names_in(folder: &Path) -> Vec<String> {
 
 /// Replaces the one `*` of a pattern by what is there.
 fn expand(pattern: &str) -> Vec<PathBuf> {
-    let Some((before, after)) = pattern.split_once('*') else { return vec![PathBuf::from(pattern)] };
+    let Some((before, after)) = pattern.split_once('*') else {
+        return vec![PathBuf::from(pattern)];
+    };
     let (folder, beginning) = before.rsplit_once('/').unwrap_or((".", before));
     let (ending, below) = after.split_once('/').unwrap_or((after, ""));
     let fits = |name: &String| name.starts_with(beginning) && name.ends_with(ending);
-    names_in(Path::new(folder)).into_iter().filter(fits).map(|name| Path::new(folder).join(name).join(below)).collect()
+    names_in(Path::new(folder))
+        .into_iter()
+        .filter(fits)
+        .map(|name| Path::new(folder).join(name).join(below))
+        .collect()
 }
 
 fn needs(purpose: Purpose) -> impl Iterator<Item = &'static Need> {
@@ -203,7 +291,8 @@ pub fn run(purpose: Purpose) -> Result<()> {
     }
     if is_root() && Sign::Program("apt-get").is_there() {
         let packages = lacking.iter().chain(&helps).map(|need| need.package);
-        let install = |()| steps::run(apt("install").args(["-y", "--no-install-recommends"]).args(packages));
+        let install =
+            |()| steps::run(apt("install").args(["-y", "--no-install-recommends"]).args(packages));
         match steps::run(&mut apt("update")).and_then(install) {
             Err(error) if lacking.is_empty() => println!("   {error:#}"),
             installed => installed?,
@@ -216,7 +305,8 @@ pub fn run(purpose: Purpose) -> Result<()> {
     if still.is_empty() {
         return Ok(());
     }
-    let list: Vec<String> = still.iter().map(|need| format!("  {:<16} {}", need.package, need.why)).collect();
+    let list: Vec<String> =
+        still.iter().map(|need| format!("  {:<16} {}", need.package, need.why)).collect();
     let packages: Vec<&str> = still.iter().map(|need| need.package).collect();
     Err(Usage(format!(
         "this machine lacks (by the names of Debian's packages):\n{}\n\nOn Debian or Ubuntu: sudo apt-get install {}\n\

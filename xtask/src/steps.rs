@@ -1,4 +1,5 @@
-//! Running other programs one after another, with the time that each step took. Knows nothing of what the steps are.
+//! Running other programs one after another, with the time that each step took. Knows nothing of
+//! what the steps are.
 
 use std::{
     env,
@@ -11,10 +12,11 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-/// The root of the checkout that this was started from. Cargo says it at run time: several checkouts may share a target folder, and
-/// with it this very program.
+/// The root of the checkout that this was started from. Cargo says it at run time: several
+/// checkouts may share a target folder, and with it this very program.
 pub fn root() -> PathBuf {
-    let package = env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+    let package = env::var_os("CARGO_MANIFEST_DIR")
+        .map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
     package.parent().map_or_else(|| ".".into(), Path::to_owned)
 }
 
@@ -26,7 +28,8 @@ pub fn target_dir() -> Result<PathBuf> {
     Ok(cache_dir().context("HOME is not set: set it, or CARGO_TARGET_DIR")?.join("target"))
 }
 
-/// Where cargo's helpers are installed: one folder a user, whatever the target folder; without a home below the target folder.
+/// Where cargo's helpers are installed: one folder a user, whatever the target folder; without a
+/// home below the target folder.
 pub fn tools_dir() -> Result<PathBuf> {
     match cache_dir() {
         Some(cache) => Ok(cache.join("tools")),
@@ -34,14 +37,17 @@ pub fn tools_dir() -> Result<PathBuf> {
     }
 }
 
-/// The directory into which cargo installs programs. `None` if neither `CARGO_HOME` nor `HOME` is set.
+/// The directory into which cargo installs programs. `None` if neither `CARGO_HOME` nor `HOME` is
+/// set.
 pub fn cargo_bin_dir() -> Option<PathBuf> {
-    let home = path_in_variable("CARGO_HOME").or_else(|| Some(path_in_variable("HOME")?.join(".cargo")))?;
+    let home = path_in_variable("CARGO_HOME")
+        .or_else(|| Some(path_in_variable("HOME")?.join(".cargo")))?;
     Some(home.join("bin"))
 }
 
 fn cache_dir() -> Option<PathBuf> {
-    let cache = path_in_variable("XDG_CACHE_HOME").or_else(|| Some(path_in_variable("HOME")?.join(".cache")))?;
+    let cache = path_in_variable("XDG_CACHE_HOME")
+        .or_else(|| Some(path_in_variable("HOME")?.join(".cache")))?;
     Some(cache.join("groundswell"))
 }
 
@@ -55,26 +61,35 @@ const COMPILERS: &str = "xtask/compilers";
 /// Debian's folder of compilers that ask ccache first.
 const CCACHE: &str = "/usr/lib/ccache";
 
-/// Lets the allocators of rustc (jemalloc) and of the C compilers (glibc) ask for huge pages, which saves them about 5 % in a virtual machine.
+/// Lets the allocators of rustc (jemalloc) and of the C compilers (glibc) ask for huge pages, which
+/// saves them about 5 % in a virtual machine.
 const HUGE_PAGES: [(&str, &str); 2] = [
     ("MALLOC_CONF", "thp:always,metadata_thp:always"),
     ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=33554432"),
 ];
 
-/// Cargo, in the checkout, building where [`target_dir`] says, with [`COMPILERS`] and ccache in front of C and C++ compilers. `line` is split at spaces.
+/// Cargo, in the checkout, building where [`target_dir`] says, with [`COMPILERS`] and ccache in
+/// front of C and C++ compilers. `line` is split at spaces.
 ///
-/// Both come through PATH, the one way in that no build script watches: with CC and CXX set, RocksDB would be compiled anew
-/// whenever plain `cargo` and this command take turns.
+/// Both come through PATH, the one way in that no build script watches: with CC and CXX set,
+/// RocksDB would be compiled anew whenever plain `cargo` and this command take turns.
 pub fn cargo(line: &str) -> Result<Command> {
     let mut command = cargo_without_ccache(line)?;
     let path = tool_path()?;
-    let compilers = [root().join(COMPILERS), PathBuf::from(CCACHE)].into_iter().filter(|folder| folder.is_dir());
-    command.env("PATH", env::join_paths(compilers.chain(env::split_paths(&path))).context("PATH cannot be extended")?);
+    let compilers = [root().join(COMPILERS), PathBuf::from(CCACHE)]
+        .into_iter()
+        .filter(|folder| folder.is_dir());
+    command.env(
+        "PATH",
+        env::join_paths(compilers.chain(env::split_paths(&path)))
+            .context("PATH cannot be extended")?,
+    );
     command.envs(HUGE_PAGES.into_iter().filter(|(name, _)| env::var_os(name).is_none()));
     Ok(command)
 }
 
-/// PATH with our tools first. Cargo looks into its own folder of programs before PATH unless PATH names that folder: so it does, last.
+/// PATH with our tools first. Cargo looks into its own folder of programs before PATH unless PATH
+/// names that folder: so it does, last.
 fn tool_path() -> Result<OsString> {
     let inherited = env::var_os("PATH").unwrap_or_default();
     let inherited: Vec<PathBuf> = env::split_paths(&inherited).collect();
@@ -83,13 +98,20 @@ fn tool_path() -> Result<OsString> {
     env::join_paths(folders).context("PATH cannot be extended")
 }
 
-/// Like [`cargo`], for what runs the product or tests: the compilers that they start are the machine's own.
+/// Like [`cargo`], for what runs the product or tests: the compilers that they start are the
+/// machine's own.
 pub fn cargo_without_ccache(line: &str) -> Result<Command> {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(line.split_whitespace()).current_dir(root()).env("CARGO_TARGET_DIR", target_dir()?).env("PATH", tool_path()?);
+    command
+        .args(line.split_whitespace())
+        .current_dir(root())
+        .env("CARGO_TARGET_DIR", target_dir()?)
+        .env("PATH", tool_path()?);
     // `cargo run` described xtask to us; a cargo below must not take that for its own package.
     for (name, _) in env::vars_os() {
-        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+        if name.to_str().is_some_and(|name| {
+            name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
+        }) {
             command.env_remove(name);
         }
     }
@@ -100,7 +122,9 @@ pub fn cargo_without_ccache(line: &str) -> Result<Command> {
 pub fn run(command: &mut Command) -> Result<()> {
     let shown = show(command);
     println!("   $ {shown}");
-    let status = command.status().with_context(|| format!("cannot start `{shown}`: is it installed and on PATH?"))?;
+    let status = command
+        .status()
+        .with_context(|| format!("cannot start `{shown}`: is it installed and on PATH?"))?;
     if !status.success() {
         bail!("`{shown}` failed: {status}");
     }
@@ -110,7 +134,9 @@ pub fn run(command: &mut Command) -> Result<()> {
 /// Runs a program to its end, and returns what it printed without the last line break.
 pub fn output(command: &mut Command) -> Result<String> {
     let shown = show(command);
-    let output = command.output().with_context(|| format!("cannot start `{shown}`: is it installed and on PATH?"))?;
+    let output = command
+        .output()
+        .with_context(|| format!("cannot start `{shown}`: is it installed and on PATH?"))?;
     if !output.status.success() {
         bail!("`{shown}` failed: {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
     }
@@ -128,24 +154,33 @@ pub fn command_in(folder: &Path, line: &str) -> Command {
 /// Creates `folder`, without what an earlier run left in it.
 pub fn empty_folder(folder: &Path) -> Result<()> {
     let removed = if folder.exists() { std::fs::remove_dir_all(folder) } else { Ok(()) };
-    removed.and_then(|()| std::fs::create_dir_all(folder)).with_context(|| format!("failed to create {}", folder.display()))
+    removed
+        .and_then(|()| std::fs::create_dir_all(folder))
+        .with_context(|| format!("failed to create {}", folder.display()))
 }
 
-/// Creates `folder` if it is missing, and waits until no other process holds its lock. Dropping the file releases it.
+/// Creates `folder` if it is missing, and waits until no other process holds its lock. Dropping the
+/// file releases it.
 pub fn lock(folder: &Path) -> Result<File> {
     let file = std::fs::create_dir_all(folder).and_then(|()| File::create(folder.join("lock")));
-    file.and_then(|file| file.lock().map(|()| file)).with_context(|| format!("failed to lock {}", folder.display()))
+    file.and_then(|file| file.lock().map(|()| file))
+        .with_context(|| format!("failed to lock {}", folder.display()))
 }
 
 fn show(command: &Command) -> String {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let words: Vec<_> = words.map(|word| word.to_string_lossy().into_owned()).collect();
-    let program = Path::new(&words[0]).file_name().map_or(words[0].clone(), |name| name.to_string_lossy().into_owned());
+    let program = Path::new(&words[0])
+        .file_name()
+        .map_or(words[0].clone(), |name| name.to_string_lossy().into_owned());
     [&[program], &words[1..]].concat().join(" ")
 }
 
 /// Runs both at once, each to its end. Fails with the errors of all that failed.
-pub fn side_by_side(first: impl FnOnce() -> Result<()>, second: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+pub fn side_by_side(
+    first: impl FnOnce() -> Result<()>,
+    second: impl FnOnce() -> Result<()> + Send,
+) -> Result<()> {
     let results = std::thread::scope(|scope| {
         let second = scope.spawn(second);
         (first(), second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
@@ -176,7 +211,8 @@ impl Steps {
 
     /// One line with every step's time.
     pub fn summary(&self) -> String {
-        let parts: Vec<_> = self.done.iter().map(|(name, secs)| format!("{name} {secs:.0} s")).collect();
+        let parts: Vec<_> =
+            self.done.iter().map(|(name, secs)| format!("{name} {secs:.0} s")).collect();
         parts.join(", ")
     }
 }

@@ -39,7 +39,8 @@ impl Table {
         let widths = self.widths();
         let line = |cells: &[String]| {
             let padded = cells.iter().zip(&widths).zip(&self.columns);
-            let padded: Vec<String> = padded.map(|((cell, width), (_, align))| pad(cell, *width, *align)).collect();
+            let padded: Vec<String> =
+                padded.map(|((cell, width), (_, align))| pad(cell, *width, *align)).collect();
             padded.join("  ").trim_end().to_owned() + "\n"
         };
         let header: Vec<String> = self.columns.iter().map(|(name, _)| (*name).to_owned()).collect();
@@ -51,9 +52,14 @@ impl Table {
     pub fn markdown(&self) -> String {
         let line = |cells: Vec<String>| format!("| {} |\n", cells.join(" | "));
         let header = line(self.columns.iter().map(|(name, _)| (*name).to_owned()).collect());
-        let rule = |(_, align): &(&str, Align)| if *align == Align::Right { "---:" } else { "---" }.to_owned();
+        let rule = |(_, align): &(&str, Align)| {
+            if *align == Align::Right { "---:" } else { "---" }.to_owned()
+        };
         let rule = line(self.columns.iter().map(rule).collect());
-        let rows = self.rows.iter().map(|row| line(row.iter().map(|cell| cell.replace('|', "\\|")).collect()));
+        let rows = self
+            .rows
+            .iter()
+            .map(|row| line(row.iter().map(|cell| cell.replace('|', "\\|")).collect()));
         [header, rule].into_iter().chain(rows).collect()
     }
 }
@@ -70,7 +76,8 @@ mod tests {
     use super::{Align, Table};
 
     fn table() -> Table {
-        let mut table = Table::new(&[("NAME", Align::Left), ("COUNT", Align::Right), ("NOTE", Align::Left)]);
+        let mut table =
+            Table::new(&[("NAME", Align::Left), ("COUNT", Align::Right), ("NOTE", Align::Left)]);
         table.push(vec!["a|b".into(), "1,200".into(), "first".into()]);
         table.push(vec!["longer".into(), "7".into()]);
         table

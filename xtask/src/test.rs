@@ -42,21 +42,29 @@ pub fn run(tier: Tier) -> Result<()> {
         Tier::Quick => steps.step("test programs", || build_tests(&rocksdb))?,
         // The emulator uses one core, and the compilers take what it leaves.
         Tier::Full => steps.step("test programs, and the package in a virtual machine", || {
-            steps::side_by_side(|| build_tests(&rocksdb), || vm::run_as_test().context("the package in a virtual machine"))
+            steps::side_by_side(
+                || build_tests(&rocksdb),
+                || vm::run_as_test().context("the package in a virtual machine"),
+            )
         })?,
     }
     steps.step("examples in documentation", || run_tests(&format!("test {SELECTION} --doc")))?;
     let profile = if tier == Tier::Full { "full" } else { "default" };
     // Last, so that the runner's closing lines stand near the end of the output.
-    steps.step("tests", || run_tests(&format!("nextest run {SELECTION} --profile {profile} --no-fail-fast")))?;
+    steps.step("tests", || {
+        run_tests(&format!("nextest run {SELECTION} --profile {profile} --no-fail-fast"))
+    })?;
     println!("\nall passed: {}", steps.summary());
     if tier == Tier::Quick {
-        println!("The slow tests and the virtual machine were left out. `cargo xtask test --full` runs them too.");
+        println!(
+            "The slow tests and the virtual machine were left out. `cargo xtask test --full` runs them too."
+        );
     }
     Ok(())
 }
 
-/// Apart from running them: ccache serves the compilers of this step, and not those that the tests start.
+/// Apart from running them: ccache serves the compilers of this step, and not those that the tests
+/// start.
 fn build_tests(rocksdb: &RocksDbBuilds) -> Result<()> {
     cargo(&format!("nextest run {SELECTION} --no-run"))?;
     rocksdb.expect_at_most_one()
@@ -74,13 +82,18 @@ fn cargo(line: &str) -> Result<()> {
 fn deny() -> Result<()> {
     cargo("deny --locked check licenses bans sources")?;
     let Some(database) = env::var_os("GROUNDSWELL_ADVISORY_DB") else {
-        println!("   advisories are not checked: GROUNDSWELL_ADVISORY_DB names no copy of the RustSec database");
+        println!(
+            "   advisories are not checked: GROUNDSWELL_ADVISORY_DB names no copy of the RustSec database"
+        );
         return Ok(());
     };
     let database = database.to_str().context("GROUNDSWELL_ADVISORY_DB is not UTF-8")?;
-    // Only a configuration file can say where the database is, and `[advisories]` is the last table of ours.
-    let rules = fs::read_to_string(steps::root().join("deny.toml")).context("cannot read deny.toml")?;
+    // Only a configuration file can say where the database is, and `[advisories]` is the last table
+    // of ours.
+    let rules =
+        fs::read_to_string(steps::root().join("deny.toml")).context("cannot read deny.toml")?;
     let path = steps::target_dir()?.join("deny-advisories.toml");
-    fs::write(&path, format!("{rules}\ndb-path = {database:?}\n")).with_context(|| format!("cannot write {}", path.display()))?;
+    fs::write(&path, format!("{rules}\ndb-path = {database:?}\n"))
+        .with_context(|| format!("cannot write {}", path.display()))?;
     steps::run(steps::cargo("deny --locked check advisories --disable-fetch --config")?.arg(&path))
 }

@@ -1,4 +1,5 @@
-//! `cargo xtask torture`: the long form of the test of three servers under random faults. Knows neither faults nor how they are made.
+//! `cargo xtask torture`: the long form of the test of three servers under random faults. Knows
+//! neither faults nor how they are made.
 
 use anyhow::Result;
 

@@ -1,11 +1,13 @@
-//! The commands that are measured, in the order in which they are applied. Knows nothing of how they are measured.
+//! The commands that are measured, in the order in which they are applied. Knows nothing of how
+//! they are measured.
 
 use anyhow::Result;
 use swell_model::{
     build::{AttemptEnd, Cause, Phase, PhaseRecord, Resources},
     cluster::Epoch,
     command::{
-        Action, BuildAction, ClusterAction, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction, RolloutAction,
+        Action, BuildAction, ClusterAction, EnvironmentAction, FleetAction, PipelineAction,
+        RepositoryAction, RolloutAction,
     },
     digest::Digest,
     fleet::{TargetInfo, observation::AssignedBy},
@@ -13,7 +15,10 @@ use swell_model::{
     units::{ByteSize, Millis, Timestamp},
 };
 
-use super::world::{ENVIRONMENT, PIPELINE, World, artifact, commit, create_environment, create_pipeline, file, import, info};
+use super::world::{
+    ENVIRONMENT, PIPELINE, World, artifact, commit, create_environment, create_pipeline, file,
+    import, info,
+};
 
 /// What the cost of a command may grow with.
 pub enum Growth {
@@ -29,13 +34,24 @@ const RUNNER: &str = "runner";
 const MAIN: &str = "refs/heads/main";
 
 pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
-    ("begin an epoch", Growth::None, |_| ok(ClusterAction::BeginEpoch { epoch: Epoch(2), server: 1 })),
+    ("begin an epoch", Growth::None, |_| {
+        ok(ClusterAction::BeginEpoch { epoch: Epoch(2), server: 1 })
+    }),
     ("create a repository", Growth::None, |_| {
         ok(RepositoryAction::Create { name: "site".parse()?, default_branch: "main".into() })
     }),
     ("push", Growth::None, |_| {
-        let updates = vec![RefUpdate { name: MAIN.into(), old: None, new: Some(commit(1)?), is_forced: false }];
-        ok(RepositoryAction::Push { repository: "site".parse()?, updates, bundle: Some((Digest::of(b"bundle"), ByteSize(77))) })
+        let updates = vec![RefUpdate {
+            name: MAIN.into(),
+            old: None,
+            new: Some(commit(1)?),
+            is_forced: false,
+        }];
+        ok(RepositoryAction::Push {
+            repository: "site".parse()?,
+            updates,
+            bundle: Some((Digest::of(b"bundle"), ByteSize(77))),
+        })
     }),
     ("create a pipeline", Growth::None, |_| ok(create_pipeline("blog")?)),
     ("remove a pipeline", Growth::None, |_| ok(PipelineAction::Remove { name: "blog".parse()? })),
@@ -44,49 +60,90 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
         ok(FleetAction::RegisterRunner { name: RUNNER.parse()?, info: resources.into() })
     }),
     ("request a build", Growth::None, |_| ok(request(2)?)),
-    ("assign a build", Growth::None, |world| ok(BuildAction::Assign { build: world.build, runner: RUNNER.parse()? })),
+    ("assign a build", Growth::None, |world| {
+        ok(BuildAction::Assign { build: world.build, runner: RUNNER.parse()? })
+    }),
     ("acknowledge a build", Growth::None, |world| {
         ok(BuildAction::Acknowledge { build: world.build, attempt: 1, unisolated: None })
     }),
     ("record a phase", Growth::None, |world| ok(record_phase(world, Phase::ALL[0]))),
     ("finish a build", Growth::None, |world| {
         Phase::ALL[1..].iter().try_for_each(|phase| world.apply(record_phase(world, *phase)))?;
-        ok(BuildAction::Succeed { build: world.build, attempt: 1, artifact: artifact(2), file: file()?, log: None })
+        ok(BuildAction::Succeed {
+            build: world.build,
+            attempt: 1,
+            artifact: artifact(2),
+            file: file()?,
+            log: None,
+        })
     }),
     ("cancel a build", Growth::None, |world| {
         world.apply(request(9)?)?;
         world.apply(BuildAction::Assign { build: world.build, runner: RUNNER.parse()? })?;
-        world.apply(BuildAction::Acknowledge { build: world.build, attempt: 1, unisolated: None })?;
+        world.apply(BuildAction::Acknowledge {
+            build: world.build,
+            attempt: 1,
+            unisolated: None,
+        })?;
         ok(BuildAction::Cancel { build: world.build, why: None })
     }),
     ("end an attempt", Growth::None, |world| {
-        ok(BuildAction::EndAttempt { build: world.build, attempt: 1, end: AttemptEnd::Canceled, log: None })
+        ok(BuildAction::EndAttempt {
+            build: world.build,
+            attempt: 1,
+            end: AttemptEnd::Canceled,
+            log: None,
+        })
     }),
     ("import an artifact", Growth::None, |_| ok(import(3)?)),
     ("join", Growth::None, |world| ok(FleetAction::Join { info: newcomer(world)? })),
     ("join with a new agent", Growth::None, |world| {
         ok(FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..newcomer(world)? } })
     }),
-    ("cordon", Growth::None, |world| ok(FleetAction::Cordon { name: newcomer(world)?.name, why: "measured".into() })),
+    ("cordon", Growth::None, |world| {
+        ok(FleetAction::Cordon { name: newcomer(world)?.name, why: "measured".into() })
+    }),
     ("uncordon", Growth::None, |world| ok(FleetAction::Uncordon { name: newcomer(world)?.name })),
     ("record presence", Growth::None, |world| {
-        world.apply(FleetAction::RecordPresence { server: 1, connected: [world.fleet].into(), disconnected: [].into() })?;
-        ok(FleetAction::RecordPresence { server: 1, connected: [].into(), disconnected: [world.fleet].into() })
+        world.apply(FleetAction::RecordPresence {
+            server: 1,
+            connected: [world.fleet].into(),
+            disconnected: [].into(),
+        })?;
+        ok(FleetAction::RecordPresence {
+            server: 1,
+            connected: [].into(),
+            disconnected: [world.fleet].into(),
+        })
     }),
-    ("declare a target lost", Growth::None, |world| ok(FleetAction::DeclareLost { targets: [world.fleet].into() })),
-    ("remove a target", Growth::None, |world| ok(FleetAction::Remove { name: newcomer(world)?.name })),
+    ("declare a target lost", Growth::None, |world| {
+        ok(FleetAction::DeclareLost { targets: [world.fleet].into() })
+    }),
+    ("remove a target", Growth::None, |world| {
+        ok(FleetAction::Remove { name: newcomer(world)?.name })
+    }),
     ("create an environment", Growth::Environment, |_| ok(create_environment("staging")?)),
-    ("freeze", Growth::None, |_| ok(EnvironmentAction::Freeze { name: ENVIRONMENT.parse()?, why: "measured".into() })),
+    ("freeze", Growth::None, |_| {
+        ok(EnvironmentAction::Freeze { name: ENVIRONMENT.parse()?, why: "measured".into() })
+    }),
     ("unfreeze", Growth::None, |_| ok(EnvironmentAction::Unfreeze { name: ENVIRONMENT.parse()? })),
     ("create a rollout", Growth::None, |_| ok(World::deploy(2)?)),
     ("start a rollout", Growth::Environment, |world| ok(world.start()?)),
     ("change the first target", Growth::None, |world| ok(world.change(0..1))),
     ("change all targets", Growth::Environment, |world| ok(world.change(2..world.members - 1))),
-    ("change one target while all are starting", Growth::Environment, |world| ok(world.change(1..2))),
+    ("change one target while all are starting", Growth::Environment, |world| {
+        ok(world.change(1..2))
+    }),
     ("record 100 reports", Growth::None, |world| ok(world.healthy(0..100, AssignedBy::Change)?)),
     ("record elapsed time", Growth::None, |world| {
         let (rollout, targets_assigned) = (world.rollout, world.head()?.targets_assigned());
-        ok(RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned, elapsed: Millis(5000) })
+        ok(RolloutAction::RecordElapsed {
+            rollout,
+            wave: 0,
+            step: 0,
+            targets_assigned,
+            elapsed: Millis(5000),
+        })
     }),
     ("pause", Growth::None, |world| ok(RolloutAction::Pause { rollout: world.rollout, why: None })),
     ("resume", Growth::None, |world| ok(RolloutAction::Resume { rollout: world.rollout })),
@@ -100,14 +157,20 @@ pub const COMMANDS: &[(&str, Growth, Prepare)] = &[
         ok(RolloutAction::RevertTargets { rollout: world.rollout, targets: [0].into() })
     }),
     ("revert all targets", Growth::Environment, |world| {
-        ok(RolloutAction::RevertTargets { rollout: world.rollout, targets: (1..world.members).collect() })
+        ok(RolloutAction::RevertTargets {
+            rollout: world.rollout,
+            targets: (1..world.members).collect(),
+        })
     }),
     ("finish a rollback", Growth::Environment, |world| {
         world.converge(AssignedBy::Revert)?;
         ok(RolloutAction::FinishRollback { rollout: world.rollout, unreachable: [].into() })
     }),
     ("clear a quarantine", Growth::None, |world| {
-        ok(EnvironmentAction::ClearQuarantine { name: ENVIRONMENT.parse()?, release: world.head()?.release })
+        ok(EnvironmentAction::ClearQuarantine {
+            name: ENVIRONMENT.parse()?,
+            release: world.head()?.release,
+        })
     }),
     ("record the last verdict", Growth::Environment, |world| ok(world.roll_out(3)?)),
 ];
@@ -123,12 +186,26 @@ fn newcomer(world: &World) -> Result<TargetInfo> {
 
 fn request(number: u8) -> Result<BuildAction> {
     let (pipeline, commit, resources) = (PIPELINE.parse()?, commit(number)?, Resources::default());
-    Ok(BuildAction::Request { pipeline, commit, git_ref: MAIN.into(), cause: Cause::Push, again: false, resources })
+    Ok(BuildAction::Request {
+        pipeline,
+        commit,
+        git_ref: MAIN.into(),
+        cause: Cause::Push,
+        again: false,
+        resources,
+    })
 }
 
 fn record_phase(world: &World, phase: Phase) -> BuildAction {
     let (started_at, ended_at) = (Timestamp(1), Some(Timestamp(2)));
-    let phase =
-        PhaseRecord { phase, started_at, ended_at, skipped: false, exit_code: Some(0), memory_peak: None, cpu_time: None };
+    let phase = PhaseRecord {
+        phase,
+        started_at,
+        ended_at,
+        skipped: false,
+        exit_code: Some(0),
+        memory_peak: None,
+        cpu_time: None,
+    };
     BuildAction::RecordPhase { build: world.build, attempt: 1, phase }
 }

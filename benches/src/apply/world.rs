@@ -1,5 +1,5 @@
-//! The state of a cluster in RocksDB: a fleet, a pipeline and its rollouts, made by commands as a server applies them. Measures one command
-//! at a time.
+//! The state of a cluster in RocksDB: a fleet, a pipeline and its rollouts, made by commands as a
+//! server applies them. Measures one command at a time.
 
 use std::{
     net::Ipv4Addr,
@@ -12,8 +12,8 @@ use swell_model::{
     apply::apply,
     cluster::Epoch,
     command::{
-        Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction, PipelineAction, RolloutAction,
-        StoredArtifact,
+        Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction,
+        PipelineAction, RolloutAction, StoredArtifact,
     },
     digest::Digest,
     event::{EventSeq, Subject},
@@ -71,20 +71,36 @@ impl World {
     pub fn new(fleet: u32, members: u32) -> Result<Self> {
         let folder = folder()?;
         let state = StateStore::open(folder.path())?;
-        let mut world = Self { state, index: 0, fleet, members, build: BuildId(0), rollout: RolloutId(0), folder };
+        let mut world = Self {
+            state,
+            index: 0,
+            fleet,
+            members,
+            build: BuildId(0),
+            rollout: RolloutId(0),
+            folder,
+        };
         world.apply(ClusterAction::BeginEpoch { epoch: Epoch(1), server: 1 })?;
         world.apply(create_pipeline(PIPELINE)?)?;
         world.apply(create_environment(ENVIRONMENT)?)?;
         for number in 0..fleet {
-            world.apply(FleetAction::Join { info: info(number, if number < members { ENVIRONMENT } else { "other" })? })?;
+            world.apply(FleetAction::Join {
+                info: info(number, if number < members { ENVIRONMENT } else { "other" })?,
+            })?;
         }
-        world.apply(FleetAction::RecordPresence { server: 1, connected: (0..fleet).collect(), disconnected: [].into() })?;
+        world.apply(FleetAction::RecordPresence {
+            server: 1,
+            connected: (0..fleet).collect(),
+            disconnected: [].into(),
+        })?;
         world.apply(import(1)?)?;
         let verdict = world.roll_out(1)?;
         world.apply(verdict)?;
-        // A snapshot moves records from memory to files, as it has in every cluster that ran for a while, however small.
+        // A snapshot moves records from memory to files, as it has in every cluster that ran for a
+        // while, however small.
         world.state.current().checkpoint(&world.folder.path().join("snapshot"))?;
-        // The cache of recent writes would hold all of the smallest cluster, which alone would then not read from RocksDB.
+        // The cache of recent writes would hold all of the smallest cluster, which alone would then
+        // not read from RocksDB.
         drop(world.state);
         world.state = StateStore::open(world.folder.path())?;
         Ok(world)
@@ -130,7 +146,10 @@ impl World {
             epoch: None,
             if_revision: None,
         };
-        Ok(apply(tables, EventSeq { index, ordinal: 0 }, &command).context("a command was refused")?.outcome.subject)
+        Ok(apply(tables, EventSeq { index, ordinal: 0 }, &command)
+            .context("a command was refused")?
+            .outcome
+            .subject)
     }
 
     pub fn head(&self) -> Result<RolloutHead> {
@@ -139,8 +158,16 @@ impl World {
 
     /// Creates a rollout of the release `number`.
     pub fn deploy(number: u8) -> Result<RolloutAction> {
-        let (environment, release) = (ENVIRONMENT.parse()?, format!("{PIPELINE}@{number}").parse()?);
-        Ok(RolloutAction::Create { environment, release, purpose: Purpose::Deploy, why: None, if_plan: None, force: false })
+        let (environment, release) =
+            (ENVIRONMENT.parse()?, format!("{PIPELINE}@{number}").parse()?);
+        Ok(RolloutAction::Create {
+            environment,
+            release,
+            purpose: Purpose::Deploy,
+            why: None,
+            if_plan: None,
+            force: false,
+        })
     }
 
     pub fn start(&self) -> Result<RolloutAction> {
@@ -148,7 +175,11 @@ impl World {
     }
 
     pub fn change(&self, targets: Range<u32>) -> RolloutAction {
-        RolloutAction::AssignTargets { rollout: self.rollout, targets: targets.collect(), left_out: [].into() }
+        RolloutAction::AssignTargets {
+            rollout: self.rollout,
+            targets: targets.collect(),
+            left_out: [].into(),
+        }
     }
 
     /// Takes the release `number` to all members, and returns the verdict that ends its rollout.
@@ -169,16 +200,30 @@ impl World {
     }
 
     /// The reports of `targets` that are healthy after `step`.
-    pub fn healthy(&self, targets: Range<u32>, step: fn(RolloutId) -> AssignedBy) -> Result<FleetAction> {
+    pub fn healthy(
+        &self,
+        targets: Range<u32>,
+        step: fn(RolloutId) -> AssignedBy,
+    ) -> Result<FleetAction> {
         Ok(healthy(self.head()?, targets, step(self.rollout), self.index))
     }
 }
 
-/// The reports, numbered `sequence`, of `targets` that are healthy after `step` of the rollout `head`.
-pub fn healthy(head: RolloutHead, targets: Range<u32>, step: AssignedBy, sequence: u64) -> FleetAction {
+/// The reports, numbered `sequence`, of `targets` that are healthy after `step` of the rollout
+/// `head`.
+pub fn healthy(
+    head: RolloutHead,
+    targets: Range<u32>,
+    step: AssignedBy,
+    sequence: u64,
+) -> FleetAction {
     let report = Report {
         pipeline: head.pipeline,
-        release: if matches!(step, AssignedBy::Revert(_)) { head.stable } else { Some(head.release) },
+        release: if matches!(step, AssignedBy::Revert(_)) {
+            head.stable
+        } else {
+            Some(head.release)
+        },
         assigned_by: Some(step),
         progress: Progress::Healthy,
         serving: true,
@@ -186,7 +231,8 @@ pub fn healthy(head: RolloutHead, targets: Range<u32>, step: AssignedBy, sequenc
         failure: None,
     };
     let of = |target: u32| {
-        let origin = ReportOrigin { agent: AgentId(format!("{target:032x}")), incarnation: 1, sequence };
+        let origin =
+            ReportOrigin { agent: AgentId(format!("{target:032x}")), incarnation: 1, sequence };
         TargetReports { target, origin, reports: vec![report.clone()] }
     };
     FleetAction::RecordReports { targets: targets.map(of).collect() }
@@ -194,8 +240,16 @@ pub fn healthy(head: RolloutHead, targets: Range<u32>, step: AssignedBy, sequenc
 
 /// The verdict that ends a rollout to so many `targets`.
 pub fn pass(rollout: RolloutId, targets: u32) -> RolloutAction {
-    let evidence = Evidence::Baked { healthy: targets.into(), changed: targets.into(), duration: Millis(0) };
-    RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate: Gate::Convergence, verdict: Verdict::Pass, evidence }
+    let evidence =
+        Evidence::Baked { healthy: targets.into(), changed: targets.into(), duration: Millis(0) };
+    RolloutAction::RecordVerdict {
+        rollout,
+        wave: 0,
+        step: 0,
+        gate: Gate::Convergence,
+        verdict: Verdict::Pass,
+        evidence,
+    }
 }
 
 pub fn create_pipeline(name: &str) -> Result<PipelineAction> {
@@ -217,7 +271,13 @@ pub fn create_environment(name: &str) -> Result<EnvironmentAction> {
 /// Makes a release of the commit `number`.
 pub fn import(number: u8) -> Result<BuildAction> {
     let (pipeline, commit) = (PIPELINE.parse()?, commit(number)?);
-    Ok(BuildAction::ImportArtifact { pipeline, commit, git_ref: "HEAD".into(), artifact: artifact(number), file: file()? })
+    Ok(BuildAction::ImportArtifact {
+        pipeline,
+        commit,
+        git_ref: "HEAD".into(),
+        artifact: artifact(number),
+        file: file()?,
+    })
 }
 
 pub fn commit(number: u8) -> Result<CommitId> {
@@ -226,11 +286,20 @@ pub fn commit(number: u8) -> Result<CommitId> {
 
 pub fn artifact(number: u8) -> StoredArtifact {
     let (digest, manifest) = (Digest::of(&[number]), Digest::of(&[number, 1]));
-    StoredArtifact { digest, size: ByteSize(100), unpacked_size: ByteSize(200), manifest, lost_manifest: None, provenance: None }
+    StoredArtifact {
+        digest,
+        size: ByteSize(100),
+        unpacked_size: ByteSize(200),
+        manifest,
+        lost_manifest: None,
+        provenance: None,
+    }
 }
 
 pub fn file() -> Result<Box<PipelineFile>> {
-    PipelineFile::parse(FILE).map(Box::new).map_err(|wrong| anyhow!("the pipeline file is wrong: {wrong:?}"))
+    PipelineFile::parse(FILE)
+        .map(Box::new)
+        .map_err(|wrong| anyhow!("the pipeline file is wrong: {wrong:?}"))
 }
 
 /// What target `number` of `environment` says of itself.

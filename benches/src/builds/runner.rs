@@ -1,4 +1,5 @@
-//! A runner that runs nothing. Its session, its reports of every phase and its uploads are those of a real one.
+//! A runner that runs nothing. Its session, its reports of every phase and its uploads are those of
+//! a real one.
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
@@ -28,7 +29,8 @@ const PHASE: Duration = Duration::from_millis(200);
 
 const PIPELINE_FILE: &str = "[build]\nrun = \"true\"\n[package]\nrun = \"true\"\n";
 
-/// Builds what is assigned until something fails. Notes in `built` when it learned of each build that has succeeded.
+/// Builds what is assigned until something fails. Notes in `built` when it learned of each build
+/// that has succeeded.
 pub async fn run(api: Api, built: &watch::Sender<BTreeMap<String, Instant>>) -> Result<()> {
     let (assigned, mut assignments) = tokio::sync::mpsc::channel(1024);
     let mut session = std::pin::pin!(swell_loadgen::runner::run(&api, assigned));
@@ -45,15 +47,25 @@ pub async fn run(api: Api, built: &watch::Sender<BTreeMap<String, Instant>>) -> 
     }
 }
 
-async fn attempt(api: &Api, Assignment { build, attempt, .. }: Assignment) -> Result<(String, Instant)> {
+async fn attempt(
+    api: &Api,
+    Assignment { build, attempt, .. }: Assignment,
+) -> Result<(String, Instant)> {
     let (began, id, at) = (Instant::now(), build.id, build.created_at);
     let mut connection = api.connect().await?;
     let mut post = async |path: &str, body: Vec<u8>| {
-        let (status, answer) = connection.send(Method::POST, &format!("/v1/attempts/{id}/{attempt}/{path}"), body.into()).await?;
-        ensure!(status.is_success(), "{path} of {id} was refused with {status}: {}", String::from_utf8_lossy(&answer));
+        let (status, answer) = connection
+            .send(Method::POST, &format!("/v1/attempts/{id}/{attempt}/{path}"), body.into())
+            .await?;
+        ensure!(
+            status.is_success(),
+            "{path} of {id} was refused with {status}: {}",
+            String::from_utf8_lossy(&answer)
+        );
         Ok(())
     };
-    post("reports", rmp_serde::to_vec_named(&AttemptReport::Acknowledged { unisolated: None })?).await?;
+    post("reports", rmp_serde::to_vec_named(&AttemptReport::Acknowledged { unisolated: None })?)
+        .await?;
     for phase in Phase::ALL {
         let begun = PhaseRecord {
             phase,
@@ -72,15 +84,36 @@ async fn attempt(api: &Api, Assignment { build, attempt, .. }: Assignment) -> Re
     let (out, mut archive) = (folder()?, Vec::new());
     fs::write(out.path().join("build"), id.to_string())?;
     let packed = pack(out.path(), &mut archive, PackOptions { mtime_secs: 0 })?;
-    let (digest, size, unpacked_size) = (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
+    let (digest, size, unpacked_size) =
+        (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
     let (pipeline, commit) = (build.pipeline, build.commit.as_str().to_owned());
-    let origin = Origin { pipeline, build: Some(id), commit, git_ref: None, created_at: at, host_fingerprint: None };
+    let origin = Origin {
+        pipeline,
+        build: Some(id),
+        commit,
+        git_ref: None,
+        created_at: at,
+        host_fingerprint: None,
+    };
     let manifest = Manifest::new(packed, origin).to_bytes();
-    let artifact =
-        StoredArtifact { digest, size, unpacked_size, manifest: Digest::of(&manifest), lost_manifest: None, provenance: None };
+    let artifact = StoredArtifact {
+        digest,
+        size,
+        unpacked_size,
+        manifest: Digest::of(&manifest),
+        lost_manifest: None,
+        provenance: None,
+    };
     post(&format!("uploads/artifact/{digest}"), archive).await?;
     post(&format!("uploads/manifest/{}", artifact.manifest), manifest).await?;
-    post("reports", rmp_serde::to_vec_named(&AttemptReport::Succeeded { artifact, file: PIPELINE_FILE.to_owned(), log: None })?)
-        .await?;
+    post(
+        "reports",
+        rmp_serde::to_vec_named(&AttemptReport::Succeeded {
+            artifact,
+            file: PIPELINE_FILE.to_owned(),
+            log: None,
+        })?,
+    )
+    .await?;
     Ok((id.to_string(), began))
 }

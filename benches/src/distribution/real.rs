@@ -1,4 +1,5 @@
-//! Real agents in network namespaces, whose links `tc` shapes. The origin is one server, with a link like any target's.
+//! Real agents in network namespaces, whose links `tc` shapes. The origin is one server, with a
+//! link like any target's.
 
 use std::{
     net::Ipv4Addr,
@@ -28,7 +29,8 @@ use crate::{
     server::{Server, swell},
 };
 
-/// Bytes a second that each machine can send. It is so low that the links set the pace, and not this machine's processors.
+/// Bytes a second that each machine can send. It is so low that the links set the pace, and not
+/// this machine's processors.
 const LINK_RATE: f64 = 2.5e6;
 
 /// The share of a link that is left for content, after the headers of Ethernet, IP and TCP.
@@ -37,7 +39,8 @@ const CONTENT_SHARE: f64 = 1448.0 / 1514.0;
 /// How long anything may take that is waited for.
 pub const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The size from which the time of the origin alone is extrapolated. The whole artifact would take a quarter of an hour.
+/// The size from which the time of the origin alone is extrapolated. The whole artifact would take
+/// a quarter of an hour.
 const ORIGIN_ALONE_BYTES: usize = 2_500_000;
 
 const AT_ONCE: &str = "strategy = 'rolling'\nmax_unavailable = '100%'";
@@ -77,14 +80,31 @@ pub async fn run(setup: &Setup, report: &Report) -> Result<()> {
         dead_one_in: 0,
         ..FLEET
     };
-    let ours = spread_time(setup, &machines, size, &format!("--upload-rate={}KiB", (rate / 1024.0) as u64)).await?;
+    let ours = spread_time(
+        setup,
+        &machines,
+        size,
+        &format!("--upload-rate={}KiB", (rate / 1024.0) as u64),
+    )
+    .await?;
     let sample = size.min(ORIGIN_ALONE_BYTES);
-    let alone = spread_time(setup, &machines, sample, "--peer-port=0").await? * size as f64 / sample as f64;
+    let alone =
+        spread_time(setup, &machines, sample, "--peer-port=0").await? * size as f64 / sample as f64;
     let peers = [
         ("the bound", like_it.bound_ms() / 1000.0, Some(1.5), "each machine sends 20 Mbit/s"),
-        ("aria2", torrent::spread_time(&aria2, &origin, &machines, &noise(size)).await?, Some(1.0), "BitTorrent with one seed"),
+        (
+            "aria2",
+            torrent::spread_time(&aria2, &origin, &machines, &noise(size)).await?,
+            Some(1.0),
+            "BitTorrent with one seed",
+        ),
         ("the origin alone", alone, Some(1.0), "measured with 2.5 MB, and multiplied"),
-        ("the simulator", like_it.run().last_ms as f64 / 1000.0, None, "its prediction for the same links"),
+        (
+            "the simulator",
+            like_it.run().last_ms as f64 / 1000.0,
+            None,
+            "its prediction for the same links",
+        ),
     ];
     for (name, peer, most, note) in peers {
         report.compared(
@@ -98,11 +118,18 @@ pub async fn run(setup: &Setup, report: &Report) -> Result<()> {
     Ok(())
 }
 
-/// Measures a first canary and a rollback, each with an artifact of `size` bytes that no target has.
-async fn few_targets(setup: &Setup, report: &Report, machines: &[Machine], size: usize) -> Result<()> {
+/// Measures a first canary and a rollback, each with an artifact of `size` bytes that no target
+/// has.
+async fn few_targets(
+    setup: &Setup,
+    report: &Report,
+    machines: &[Machine],
+    size: usize,
+) -> Result<()> {
     let mut fleet = Fleet::start(setup, machines, "").await?;
     for size in [size, 0] {
-        let rollout = fleet.server.deploy("shop", "production", &fleet.push(size, AT_ONCE).await?).await?;
+        let rollout =
+            fleet.server.deploy("shop", "production", &fleet.push(size, AT_ONCE).await?).await?;
         fleet.server.ended(&rollout, WAIT_MAX).await?;
     }
     fleet.lose_artifacts(setup, machines).await?;
@@ -110,13 +137,20 @@ async fn few_targets(setup: &Setup, report: &Report, machines: &[Machine], size:
         system(None, &format!("tc qdisc add dev to{number} root {}", bucket(GIGABIT))).await?;
     }
     let began = Instant::now();
-    let rollback = fleet.server.client()?.args(["rollback", "shop", "--why", "a benchmark"]).output().await?;
-    ensure!(rollback.status.success(), "the rollback failed: {}", String::from_utf8_lossy(&rollback.stderr));
+    let rollback =
+        fleet.server.client()?.args(["rollback", "shop", "--why", "a benchmark"]).output().await?;
+    ensure!(
+        rollback.status.success(),
+        "the rollback failed: {}",
+        String::from_utf8_lossy(&rollback.stderr)
+    );
     let rolled_back = began.elapsed().as_secs_f64();
 
     let new = fleet.push(size, "waves = [1, '100%']\nbake = '1h'").await?;
     let (began, rollout) = (Instant::now(), fleet.server.deploy("shop", "production", &new).await?);
-    fleet.wait_for(&format!("/v1/rollouts/{rollout}"), |rollout| rollout["gate"]["gate"] == "bake").await?;
+    fleet
+        .wait_for(&format!("/v1/rollouts/{rollout}"), |rollout| rollout["gate"]["gate"] == "bake")
+        .await?;
     let note = "3 targets on links of 1 Gbit/s, none of which has the artifact";
     report.alone(
         "200 MB until the first canary is healthy",
@@ -132,12 +166,18 @@ async fn few_targets(setup: &Setup, report: &Report, machines: &[Machine], size:
     Ok(())
 }
 
-/// Seconds from a deploy until the last of the agents, which are started with `flags`, has an artifact of `size` bytes.
+/// Seconds from a deploy until the last of the agents, which are started with `flags`, has an
+/// artifact of `size` bytes.
 async fn spread_time(setup: &Setup, machines: &[Machine], size: usize, flags: &str) -> Result<f64> {
     let fleet = Fleet::start(setup, machines, flags).await?;
     let release = fleet.push(size, AT_ONCE).await?;
-    let (began, rollout) = (Instant::now(), fleet.server.deploy("shop", "production", &release).await?);
-    let spread = fleet.wait_for(&format!("/v1/rollouts/{rollout}/spread"), |spread| spread["complete"] == machines.len()).await?;
+    let (began, rollout) =
+        (Instant::now(), fleet.server.deploy("shop", "production", &release).await?);
+    let spread = fleet
+        .wait_for(&format!("/v1/rollouts/{rollout}/spread"), |spread| {
+            spread["complete"] == machines.len()
+        })
+        .await?;
     let seconds = began.elapsed().as_secs_f64();
     eprintln!("after {seconds:.1} s: {}", spread["summary"]);
     fleet.server.ended(&rollout, WAIT_MAX).await?;
@@ -152,27 +192,55 @@ struct Fleet {
 
 impl Fleet {
     async fn start(setup: &Setup, machines: &[Machine], flags: &str) -> Result<Self> {
-        let mut fleet = Self { agents: Vec::new(), server: Server::start_at(setup, ROUTER).await?, folder: folder()? };
+        let mut fleet = Self {
+            agents: Vec::new(),
+            server: Server::start_at(setup, ROUTER).await?,
+            folder: folder()?,
+        };
         fleet.server.create_pipeline("shop").await?;
         fleet.server.api()?.post("/v1/environments", &json!({ "name": "production" })).await?;
         fleet.start_agents(setup, machines, flags).await?;
         Ok(fleet)
     }
 
-    async fn start_agents(&mut self, setup: &Setup, machines: &[Machine], flags: &str) -> Result<()> {
+    async fn start_agents(
+        &mut self,
+        setup: &Setup,
+        machines: &[Machine],
+        flags: &str,
+    ) -> Result<()> {
         let token = self.server.join_token(machines.len() as u32, &[]).await?;
         for machine in machines {
-            let (mut command, address, root) = (swell(&setup.swell), machine.address, self.folder.path());
+            let (mut command, address, root) =
+                (swell(&setup.swell), machine.address, self.folder.path());
             let name = name_of(address);
-            let line = format!("agent --config=/dev/null --region=simulated --zone=zone-0 --join={token} --name={name} {flags}");
-            command.args(line.split_whitespace()).arg(format!("--address={address}")).arg("--data").arg(root.join(&name));
-            command.arg("--service-data").arg(root.join("services").join(&name)).arg("--id-claims").arg(root.join("ids"));
+            let line = format!(
+                "agent --config=/dev/null --region=simulated --zone=zone-0 --join={token} --name={name} {flags}"
+            );
+            command
+                .args(line.split_whitespace())
+                .arg(format!("--address={address}"))
+                .arg("--data")
+                .arg(root.join(&name));
+            command
+                .arg("--service-data")
+                .arg(root.join("services").join(&name))
+                .arg("--id-claims")
+                .arg(root.join("ids"));
             machine.host(command.as_std_mut());
             self.agents.push(Process::start(&name, command, &root.join(format!("{name}.log")))?);
         }
-        let connected =
-            |targets: &Value| targets["items"].as_array().into_iter().flatten().filter(|it| it["state"] == "connected").count();
-        self.wait_for("/v1/targets?limit=100", |targets| connected(targets) == machines.len()).await.map(drop)
+        let connected = |targets: &Value| {
+            targets["items"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|it| it["state"] == "connected")
+                .count()
+        };
+        self.wait_for("/v1/targets?limit=100", |targets| connected(targets) == machines.len())
+            .await
+            .map(drop)
     }
 
     /// Restarts the agents without the artifacts that they do not run.
@@ -181,25 +249,33 @@ impl Fleet {
             agent.stop().await?;
         }
         for machine in machines {
-            remove_large(&self.folder.path().join(name_of(machine.address)).join("pipelines/shop/releases"))?;
+            remove_large(
+                &self.folder.path().join(name_of(machine.address)).join("pipelines/shop/releases"),
+            )?;
         }
         self.start_agents(setup, machines, "").await
     }
 
     async fn push(&self, size: usize, settings: &str) -> Result<String> {
         let service = "command = ['/bin/sleep', 'infinity']\nhealth = { min_healthy = '1s' }\nstop = { drain = '0s' }";
-        let file = format!("build.run = 'true'\npackage.run = 'true'\n[service.web]\n{service}\n[deploy.production]\n{settings}");
+        let file = format!(
+            "build.run = 'true'\npackage.run = 'true'\n[service.web]\n{service}\n[deploy.production]\n{settings}"
+        );
         self.server.push("shop", &file, noise(size + 16)).await
     }
 
     async fn wait_for(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Result<Value> {
-        let (deadline, mut connection) = (Instant::now() + WAIT_MAX, self.server.api()?.connect().await?);
+        let (deadline, mut connection) =
+            (Instant::now() + WAIT_MAX, self.server.api()?.connect().await?);
         loop {
             let answer = connection.json(hyper::Method::GET, path, None).await?;
             if condition(&answer) {
                 return Ok(answer);
             }
-            ensure!(Instant::now() < deadline, "waited {WAIT_MAX:?} for another answer to {path}: {answer}");
+            ensure!(
+                Instant::now() < deadline,
+                "waited {WAIT_MAX:?} for another answer to {path}: {answer}"
+            );
             sleep(Duration::from_millis(100)).await;
         }
     }
@@ -209,8 +285,12 @@ impl Drop for Fleet {
     /// Ends the services too, which would outlive their agents.
     fn drop(&mut self) {
         self.agents.iter().for_each(|agent| drop(agent.halt(false)));
-        let listed = |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-        for shim in listed(self.folder.path().to_owned()).flat_map(|agent| listed(agent.join("pipelines/shop/instances"))) {
+        let listed = |folder: PathBuf| {
+            std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+        };
+        for shim in listed(self.folder.path().to_owned())
+            .flat_map(|agent| listed(agent.join("pipelines/shop/instances")))
+        {
             if let Err(error) = swell_sandbox::shim::reap(&shim) {
                 eprintln!("failed to end {}: {error}", shim.display());
             }
@@ -224,8 +304,13 @@ fn name_of(address: Ipv4Addr) -> String {
 
 /// Removes the unpacked artifacts in `folder` that are not nearly empty.
 fn remove_large(folder: &Path) -> Result<()> {
-    let is_large = |path: &Path| path.join("content").metadata().is_ok_and(|file| file.len() > 1000);
-    let large: Vec<_> = std::fs::read_dir(folder)?.flatten().map(|entry| entry.path()).filter(|path| is_large(path)).collect();
+    let is_large =
+        |path: &Path| path.join("content").metadata().is_ok_and(|file| file.len() > 1000);
+    let large: Vec<_> = std::fs::read_dir(folder)?
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| is_large(path))
+        .collect();
     ensure!(!large.is_empty(), "{} has no large artifact", folder.display());
     Ok(large.iter().try_for_each(std::fs::remove_dir_all)?)
 }
@@ -237,7 +322,10 @@ fn noise(size: usize) -> Vec<u8> {
 }
 
 fn bucket(bytes_a_second: f64) -> String {
-    format!("tbf rate {bytes_a_second}bps burst {} latency 20ms", (bytes_a_second / 100.0).max(70_000.0))
+    format!(
+        "tbf rate {bytes_a_second}bps burst {} latency 20ms",
+        (bytes_a_second / 100.0).max(70_000.0)
+    )
 }
 
 async fn shape(machine: &Machine, rate: f64) -> Result<()> {

@@ -1,14 +1,15 @@
-//! Simulates the spread of one artifact through a fleet, with the agent's own choice of neighbors and pieces.
+//! Simulates the spread of one artifact through a fleet, with the agent's own choice of neighbors
+//! and pieces.
 //!
-//! Time advances in short steps. In each step every link is divided among the transfers that use it. The simulator knows nothing of
-//! packets, disks, processors, permissions, or the limits of connections.
-//! A request costs at least one step, which stands in for a round trip.
+//! Time advances in short steps. In each step every link is divided among the transfers that use
+//! it. The simulator knows nothing of packets, disks, processors, permissions, or the limits of
+//! connections. A request costs at least one step, which stands in for a round trip.
 
 use std::collections::VecDeque;
 
 use swell_model::distribution::{
-    ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, FetchRole, Neighborhood, Outcome, PieceSet, Request, Selector, Source, UPLOAD_WAIT_MS,
-    UPLOADS_MAX, stall_spread_ms,
+    ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, FetchRole, Neighborhood, Outcome, PieceSet, Request,
+    Selector, Source, UPLOAD_WAIT_MS, UPLOADS_MAX, stall_spread_ms,
 };
 
 /// A run that takes longer is given up.
@@ -30,7 +31,8 @@ pub struct Scenario {
     pub download_rate: f64,
     /// One target in so many uploads ten times more slowly; 0 for none.
     pub slow_one_in: usize,
-    /// One target in so many falls silent halfway through the bound, without anybody being notified; 0 for none.
+    /// One target in so many falls silent halfway through the bound, without anybody being
+    /// notified; 0 for none.
     pub dead_one_in: usize,
     /// One target in so many fetches the artifact; the others take no part.
     pub fetching_one_in: usize,
@@ -52,13 +54,18 @@ pub struct Spread {
 }
 
 impl Scenario {
-    /// The least time in which any protocol could serve all targets: max(S/u_source, S/d, N·S/(u_source + N·u)), after Kumar and Ross,
-    /// "Peer-assisted file distribution: the minimum distribution time" (2006). Here u is the mean upload rate, slow targets included.
+    /// The least time in which any protocol could serve all targets: max(S/u_source, S/d,
+    /// N·S/(u_source + N·u)), after Kumar and Ross, "Peer-assisted file distribution: the minimum
+    /// distribution time" (2006). Here u is the mean upload rate, slow targets included.
     pub fn bound_ms(&self) -> f64 {
-        let (size, targets) = (self.size(), (self.regions * self.zones_each * self.targets_each) as f64);
+        let (size, targets) =
+            (self.size(), (self.regions * self.zones_each * self.targets_each) as f64);
         let slow = if self.slow_one_in == 0 { 0.0 } else { 1.0 / self.slow_one_in as f64 };
         let all_uploads = self.origin_rate + targets * self.upload_rate * (1.0 - 0.9 * slow);
-        1000.0 * (size / self.origin_rate).max(size / self.download_rate).max(targets * size / all_uploads)
+        1000.0
+            * (size / self.origin_rate)
+                .max(size / self.download_rate)
+                .max(targets * size / all_uploads)
     }
 
     fn size(&self) -> f64 {
@@ -68,7 +75,9 @@ impl Scenario {
     /// Runs until every living target has the artifact.
     pub fn run(&self) -> Spread {
         let mut world = World::new(*self);
-        let step_ms = ((250.0 * self.piece_bytes / self.upload_rate.min(self.download_rate)) as u64).clamp(1, ANNOUNCE_EVERY_MS);
+        let step_ms = ((250.0 * self.piece_bytes / self.upload_rate.min(self.download_rate))
+            as u64)
+            .clamp(1, ANNOUNCE_EVERY_MS);
         let mut first_ms = None;
         while world.now < LIMIT_MS && world.targets.iter().any(Target::is_fetching) {
             world.ask();
@@ -79,8 +88,11 @@ impl Scenario {
             if world.now as f64 >= self.bound_ms() / 2.0 {
                 world.targets.iter_mut().for_each(|target| target.is_dead = target.will_die);
             }
-            first_ms =
-                first_ms.or(world.targets.iter().any(|target| target.selector.pieces().is_complete()).then_some(world.now));
+            first_ms = first_ms.or(world
+                .targets
+                .iter()
+                .any(|target| target.selector.pieces().is_complete())
+                .then_some(world.now));
         }
         let sent = |links: &[Link]| links.iter().map(|link| link.sent).sum::<f64>() / self.size();
         let (origin, caches) = world.links[world.targets.len()..].split_at(1);
@@ -149,7 +161,8 @@ struct World {
 
 impl World {
     fn new(scenario: Scenario) -> Self {
-        let (zones, none) = (scenario.regions * scenario.zones_each, PieceSet::empty(scenario.pieces));
+        let (zones, none) =
+            (scenario.regions * scenario.zones_each, PieceSet::empty(scenario.pieces));
         let origin = zones * scenario.targets_each;
         let link = |upload_rate, download_rate, uploads_max, cached| Link {
             upload_rate,
@@ -166,7 +179,8 @@ impl World {
             let mut neighborhood = Neighborhood::default();
             members.clone().for_each(|number| neighborhood.insert(number as u32));
             for number in members {
-                let is_one_in = |many: usize, place: usize| many > 0 && number % many == place % many;
+                let is_one_in =
+                    |many: usize, place: usize| many > 0 && number % many == place % many;
                 let is_seed = neighborhood.seeds().any(|seed| seed as usize == number);
                 targets.push(Target {
                     selector: Selector::new(
@@ -177,7 +191,11 @@ impl World {
                     ),
                     role: FetchRole::new(scenario.is_direct, is_seed),
                     neighbors: neighborhood.neighbors(number as u32),
-                    upstream: if scenario.has_caches { origin + 1 + zone / scenario.zones_each } else { origin },
+                    upstream: if scenario.has_caches {
+                        origin + 1 + zone / scenario.zones_each
+                    } else {
+                        origin
+                    },
                     takes_part: is_one_in(scenario.fetching_one_in, 0),
                     will_die: is_one_in(scenario.dead_one_in, 1),
                     is_dead: false,
@@ -186,12 +204,20 @@ impl World {
                     announced_at: 0,
                     open: Vec::new(),
                 });
-                let upload_rate = scenario.upload_rate / if is_one_in(scenario.slow_one_in, 2) { 10.0 } else { 1.0 };
+                let upload_rate = scenario.upload_rate
+                    / if is_one_in(scenario.slow_one_in, 2) { 10.0 } else { 1.0 };
                 links.push(link(upload_rate, scenario.download_rate, UPLOADS_MAX, None));
             }
         }
         links.push(link(scenario.origin_rate, 0.0, usize::MAX, None));
-        let cache = |_| link(scenario.cache_rate, scenario.cache_rate, CACHE_UPLOADS_MAX, Some((none.clone(), none.clone())));
+        let cache = |_| {
+            link(
+                scenario.cache_rate,
+                scenario.cache_rate,
+                CACHE_UPLOADS_MAX,
+                Some((none.clone(), none.clone())),
+            )
+        };
         links.extend((0..scenario.regions).map(cache));
         Self { scenario, targets, links, now: 0, transfers: 0 }
     }
@@ -199,39 +225,60 @@ impl World {
     fn enqueue(&mut self, from: usize, to: usize, request: Request) -> u64 {
         self.transfers += 1;
         let (number, asked_at, left) = (self.transfers, self.now, self.scenario.piece_bytes);
-        self.links[from].waiting.push_back(Transfer { number, to, request, asked_at, left, share: 0.0 });
+        self.links[from].waiting.push_back(Transfer {
+            number,
+            to,
+            request,
+            asked_at,
+            left,
+            share: 0.0,
+        });
         number
     }
 
     fn ask(&mut self) {
         for to in 0..self.targets.len() {
             let is_tick = self.now % 100 < ANNOUNCE_EVERY_MS;
-            if !(std::mem::take(&mut self.targets[to].has_news) || is_tick) || !self.targets[to].is_fetching() {
+            if !(std::mem::take(&mut self.targets[to].has_news) || is_tick)
+                || !self.targets[to].is_fetching()
+            {
                 continue;
             }
             let Target { role, upstream, ref selector, .. } = self.targets[to];
-            let upstream = if selector.has_left_caches(self.now) { self.targets.len() } else { upstream };
+            let upstream =
+                if selector.has_left_caches(self.now) { self.targets.len() } else { upstream };
             while let Some(request) = self.targets[to].selector.next(role, self.now) {
-                let from = if let Source::Neighbor(neighbor) = request.source { neighbor as usize } else { upstream };
+                let from = if let Source::Neighbor(neighbor) = request.source {
+                    neighbor as usize
+                } else {
+                    upstream
+                };
                 let number = self.enqueue(from, to, request);
                 self.targets[to].open.push((request, number));
             }
         }
     }
 
-    /// Drops canceled transfers, gives free places to those that wait, and refuses those that have waited for too long.
+    /// Drops canceled transfers, gives free places to those that wait, and refuses those that have
+    /// waited for too long.
     fn start_uploads(&mut self) {
         let (origin, mut pulls, mut refused) = (self.targets.len(), Vec::new(), Vec::new());
         for (from, link) in self.links.iter_mut().enumerate() {
             let is_open = |transfer: &Transfer| {
-                self.targets.get(transfer.to).is_none_or(|to| to.open.iter().any(|(_, number)| *number == transfer.number))
+                self.targets
+                    .get(transfer.to)
+                    .is_none_or(|to| to.open.iter().any(|(_, number)| *number == transfer.number))
             };
             link.uploads.retain(is_open);
             while let Some(transfer) = link.waiting.front().copied() {
                 if !is_open(&transfer) {
                 } else if link.uploads.len() < link.uploads_max {
                     link.uploads.push(transfer);
-                    if let Some((_, asked)) = link.cached.as_mut().filter(|(_, asked)| !asked.contains(transfer.request.piece)) {
+                    if let Some((_, asked)) = link
+                        .cached
+                        .as_mut()
+                        .filter(|(_, asked)| !asked.contains(transfer.request.piece))
+                    {
                         asked.insert(transfer.request.piece);
                         pulls.push((from, transfer.request));
                     }
@@ -249,28 +296,40 @@ impl World {
         refused.into_iter().for_each(|transfer| self.end(transfer, Outcome::Busy));
     }
 
-    /// Divides each sender's link evenly. Where that is more than a receiver can take, its shares shrink, and the senders offer what is
-    /// left over to their other receivers.
+    /// Divides each sender's link evenly. Where that is more than a receiver can take, its shares
+    /// shrink, and the senders offer what is left over to their other receivers.
     fn transfer(&mut self, step_ms: u64) {
         let seconds = step_ms as f64 / 1000.0;
-        let is_dead = |machine: usize| self.targets.get(machine).is_some_and(|target| target.is_dead);
-        let mut can_send: Vec<f64> = self.links.iter().map(|link| link.upload_rate * seconds).collect();
-        let mut can_take: Vec<f64> = self.links.iter().map(|link| link.download_rate * seconds).collect();
+        let is_dead =
+            |machine: usize| self.targets.get(machine).is_some_and(|target| target.is_dead);
+        let mut can_send: Vec<f64> =
+            self.links.iter().map(|link| link.upload_rate * seconds).collect();
+        let mut can_take: Vec<f64> =
+            self.links.iter().map(|link| link.download_rate * seconds).collect();
         for _ in 0..2 {
             let mut offered = vec![0.0; self.links.len()];
             for (from, Link { uploads, cached, .. }) in self.links.iter_mut().enumerate() {
                 let flows = |transfer: &Transfer| {
-                    let is_there = cached.as_ref().is_none_or(|(has, _)| has.contains(transfer.request.piece));
-                    is_there && transfer.left > 0.0 && can_take[transfer.to] > 1.0 && !is_dead(from) && !is_dead(transfer.to)
+                    let is_there =
+                        cached.as_ref().is_none_or(|(has, _)| has.contains(transfer.request.piece));
+                    is_there
+                        && transfer.left > 0.0
+                        && can_take[transfer.to] > 1.0
+                        && !is_dead(from)
+                        && !is_dead(transfer.to)
                 };
-                let even = can_send[from] / uploads.iter().filter(|transfer| flows(transfer)).count().max(1) as f64;
+                let even = can_send[from]
+                    / uploads.iter().filter(|transfer| flows(transfer)).count().max(1) as f64;
                 for transfer in uploads {
                     transfer.share = if flows(transfer) { even.min(transfer.left) } else { 0.0 };
                     offered[transfer.to] += transfer.share;
                 }
             }
-            let fits: Vec<f64> =
-                offered.iter().zip(&can_take).map(|(offered, free)| (free / offered.max(1e-9)).min(1.0)).collect();
+            let fits: Vec<f64> = offered
+                .iter()
+                .zip(&can_take)
+                .map(|(offered, free)| (free / offered.max(1e-9)).min(1.0))
+                .collect();
             for (from, link) in self.links.iter_mut().enumerate() {
                 for transfer in &mut link.uploads {
                     let bytes = transfer.share * fits[transfer.to];
@@ -281,8 +340,13 @@ impl World {
                 }
             }
         }
-        let done = self.links.iter_mut().flat_map(|link| link.uploads.extract_if(.., |transfer| transfer.left < 1.0));
-        done.collect::<Vec<_>>().into_iter().for_each(|transfer| self.end(transfer, Outcome::Received));
+        let done = self
+            .links
+            .iter_mut()
+            .flat_map(|link| link.uploads.extract_if(.., |transfer| transfer.left < 1.0));
+        done.collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|transfer| self.end(transfer, Outcome::Received));
     }
 
     fn end(&mut self, Transfer { to, request, .. }: Transfer, outcome: Outcome) {

@@ -1,4 +1,5 @@
-//! The same spread by aria2's BitTorrent. The formats of the metainfo file and of the tracker are those of BEP 3 and BEP 23.
+//! The same spread by aria2's BitTorrent. The formats of the metainfo file and of the tracker are
+//! those of BEP 3 and BEP 23.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -24,19 +25,42 @@ const PIECE_BYTES: usize = 256 << 10;
 const PORT: u16 = 6881;
 
 /// Seconds from their start until the last of `machines` has `content`, which `origin` seeds.
-pub async fn spread_time(aria2: &Path, origin: &Machine, machines: &[Machine], content: &[u8]) -> Result<f64> {
-    let (folder, tracker, mut tasks) = (folder()?, TcpListener::bind((ROUTER, 0)).await?, JoinSet::new());
+pub async fn spread_time(
+    aria2: &Path,
+    origin: &Machine,
+    machines: &[Machine],
+    content: &[u8],
+) -> Result<f64> {
+    let (folder, tracker, mut tasks) =
+        (folder()?, TcpListener::bind((ROUTER, 0)).await?, JoinSet::new());
     let (root, announce) = (folder.path(), format!("http://{}/announce", tracker.local_addr()?));
-    let hashes = content.chunks(PIECE_BYTES).flat_map(|piece| digest(&SHA1_FOR_LEGACY_USE_ONLY, piece).as_ref().to_vec());
-    let info = format!("d6:lengthi{}e4:name7:content12:piece lengthi{PIECE_BYTES}e6:pieces", content.len());
-    let parts = [b"d8:announce", &string(announce.bytes())[..], b"4:info", info.as_bytes(), &string(hashes), b"ee"];
+    let hashes = content
+        .chunks(PIECE_BYTES)
+        .flat_map(|piece| digest(&SHA1_FOR_LEGACY_USE_ONLY, piece).as_ref().to_vec());
+    let info = format!(
+        "d6:lengthi{}e4:name7:content12:piece lengthi{PIECE_BYTES}e6:pieces",
+        content.len()
+    );
+    let parts = [
+        b"d8:announce",
+        &string(announce.bytes())[..],
+        b"4:info",
+        info.as_bytes(),
+        &string(hashes),
+        b"ee",
+    ];
     fs::write(root.join("torrent"), parts.concat())?;
     fs::create_dir(root.join(origin.address.to_string()))?;
     fs::write(root.join(origin.address.to_string()).join("content"), content)?;
 
-    let peers = machines.iter().chain([origin]).flat_map(|machine| [&machine.address.octets()[..], &PORT.to_be_bytes()].concat());
+    let peers = machines
+        .iter()
+        .chain([origin])
+        .flat_map(|machine| [&machine.address.octets()[..], &PORT.to_be_bytes()].concat());
     let body = [b"d8:intervali5e5:peers", &string(peers)[..], b"e"].concat();
-    let answer = [format!("HTTP/1.0 200 OK\r\ncontent-length: {}\r\n\r\n", body.len()).as_bytes(), &body].concat();
+    let answer =
+        [format!("HTTP/1.0 200 OK\r\ncontent-length: {}\r\n\r\n", body.len()).as_bytes(), &body]
+            .concat();
     tasks.spawn(async move {
         while let Ok((mut stream, _)) = tracker.accept().await {
             if stream.read(&mut [0; 4096]).await.is_ok() {
@@ -46,8 +70,7 @@ pub async fn spread_time(aria2: &Path, origin: &Machine, machines: &[Machine], c
     });
     let start = |machine: &Machine| {
         let (mut command, name) = (Command::new(aria2), machine.address.to_string());
-        let flags =
-            "--no-conf --enable-dht=false --check-integrity --seed-ratio=0 --file-allocation=none --show-console-readout=false";
+        let flags = "--no-conf --enable-dht=false --check-integrity --seed-ratio=0 --file-allocation=none --show-console-readout=false";
         command
             .env_clear()
             .args(flags.split(' '))
@@ -59,11 +82,16 @@ pub async fn spread_time(aria2: &Path, origin: &Machine, machines: &[Machine], c
     };
     let mut seed = start(origin)?;
     seed.listens((origin.address, PORT).into()).await?;
-    let (began, mut fetching) = (Instant::now(), machines.iter().map(start).collect::<Result<Vec<_>>>()?);
+    let (began, mut fetching) =
+        (Instant::now(), machines.iter().map(start).collect::<Result<Vec<_>>>()?);
     // The hook prints the number of files and the path of the first.
     let (mut seeding, complete) = (Vec::new(), format!(" 1 {}", root.display()));
     while let Some(last) = fetching.last() {
-        ensure!(began.elapsed() < WAIT_MAX, "aria2 has not ended after {WAIT_MAX:?}: {}", last.tail());
+        ensure!(
+            began.elapsed() < WAIT_MAX,
+            "aria2 has not ended after {WAIT_MAX:?}: {}",
+            last.tail()
+        );
         seeding.extend(fetching.extract_if(.., |process| process.has_printed(&complete)));
         sleep(Duration::from_millis(100)).await;
     }

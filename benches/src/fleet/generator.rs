@@ -1,5 +1,6 @@
-//! Simulated agents in a process of their own, since one process may have only some 20,000 connections. Both sides: the process, and the
-//! benchmark's handle of it. Knows nothing of what is measured.
+//! Simulated agents in a process of their own, since one process may have only some 20,000
+//! connections. Both sides: the process, and the benchmark's handle of it. Knows nothing of what is
+//! measured.
 
 use std::{net::SocketAddr, process::Stdio, sync::Arc, time::Duration};
 
@@ -26,10 +27,12 @@ pub const GENERATE: &str = "generate";
 /// Interval of a generator's news, by which times of rollouts come out too long at most.
 const NEWS_EVERY: Duration = Duration::from_millis(10);
 
-/// That of the servers' consensus. A generator stands for thousands of machines, whose frames do not wait while a server applies reports.
+/// That of the servers' consensus. A generator stands for thousands of machines, whose frames do
+/// not wait while a server applies reports.
 const NICENESS: &str = "-10";
 
-/// Runs `work` with this program's main thread at the priority of a generator. A server that `work` starts would inherit it.
+/// Runs `work` with this program's main thread at the priority of a generator. A server that `work`
+/// starts would inherit it.
 pub async fn with_priority<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     renice(NICENESS).await?;
     let done = work.await;
@@ -65,11 +68,15 @@ pub struct News {
     releases: Vec<(ReleaseId, [u64; 3])>,
 }
 
-/// Runs the share in the first line of standard input. Further lines let the agents leave and come in turn; the end of input ends it.
+/// Runs the share in the first line of standard input. Further lines let the agents leave and come
+/// in turn; the end of input ends it.
 pub async fn generate() -> Result<()> {
     let mut input = BufReader::new(tokio::io::stdin()).lines();
     let share: Share = serde_json::from_str(&input.next_line().await?.unwrap_or_default())?;
-    let admin = Api { server: *share.servers.first().context("a share without servers")?, token: share.admin_token };
+    let admin = Api {
+        server: *share.servers.first().context("a share without servers")?,
+        token: share.admin_token,
+    };
     let usual = FleetOptions::new(admin.server, share.agents);
     let options = FleetOptions { servers: share.servers, first: share.first, zones: 1, ..usual };
     let mut fleet = Fleet::start(match share.join_token {
@@ -83,10 +90,15 @@ pub async fn generate() -> Result<()> {
             let Some(_) = input.next_line().await? else { return Ok(()) };
             fleet = stopped.start()?;
         }
-        let (totals, releases) = (fleet.counters().totals(), fleet.counters().take_releases().into_iter());
-        let releases =
-            releases.map(|(id, spans)| (id, [spans.assigned.count, spans.healthy.count, spans.failed.count])).collect();
-        let news = News { connected: totals.connected, report_frames: totals.report_frames, releases };
+        let (totals, releases) =
+            (fleet.counters().totals(), fleet.counters().take_releases().into_iter());
+        let releases = releases
+            .map(|(id, spans)| {
+                (id, [spans.assigned.count, spans.healthy.count, spans.failed.count])
+            })
+            .collect();
+        let news =
+            News { connected: totals.connected, report_frames: totals.report_frames, releases };
         println!("{}", serde_json::to_string(&news)?);
     }
 }
@@ -99,13 +111,19 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// Starts one and waits until its agents are connected. Adds what happens to their targets to `counters`.
+    /// Starts one and waits until its agents are connected. Adds what happens to their targets to
+    /// `counters`.
     pub async fn start(share: Share, counters: Arc<Counters>) -> Result<Self> {
         let mut command = Command::new("nice");
         command.args(["-n", NICENESS]).arg(std::env::current_exe()?).arg(GENERATE);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
         let (sender, news) = watch::channel(News::default());
-        tokio::spawn(follow(child.stdout.take().context("a generator without output")?, sender, counters));
+        tokio::spawn(follow(
+            child.stdout.take().context("a generator without output")?,
+            sender,
+            counters,
+        ));
         let mut generator = Self { agents: share.agents, news, child };
         generator.tell(&serde_json::to_string(&share)?, share.agents).await?;
         Ok(generator)
@@ -122,18 +140,31 @@ impl Generator {
     }
 
     async fn tell(&mut self, line: &str, connected: u32) -> Result<()> {
-        self.child.stdin.as_mut().context("a generator without input")?.write_all(format!("{line}\n").as_bytes()).await?;
-        let met = timeout(WAIT_MAX, self.news.wait_for(|news| news.connected == u64::from(connected))).await;
+        self.child
+            .stdin
+            .as_mut()
+            .context("a generator without input")?
+            .write_all(format!("{line}\n").as_bytes())
+            .await?;
+        let met =
+            timeout(WAIT_MAX, self.news.wait_for(|news| news.connected == u64::from(connected)))
+                .await;
         met.context("agents did not come or leave in time")?.map(drop).context("a generator ended")
     }
 }
 
-async fn follow(output: ChildStdout, sender: watch::Sender<News>, counters: Arc<Counters>) -> Result<()> {
+async fn follow(
+    output: ChildStdout,
+    sender: watch::Sender<News>,
+    counters: Arc<Counters>,
+) -> Result<()> {
     let mut lines = BufReader::new(output).lines();
     while let Some(line) = lines.next_line().await? {
         let news: News = serde_json::from_str(&line)?;
         for (release, counts) in &news.releases {
-            for (notice, count) in [Notice::Assigned, Notice::Healthy, Notice::Failed].into_iter().zip(counts) {
+            for (notice, count) in
+                [Notice::Assigned, Notice::Healthy, Notice::Failed].into_iter().zip(counts)
+            {
                 counters.record(vec![notice(release.clone()); *count as usize]);
             }
         }

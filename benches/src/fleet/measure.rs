@@ -28,10 +28,12 @@ use crate::{
 const FAILING: u32 = 20;
 const STALLED: u32 = 2;
 
-/// Rollouts whose canaries are timed. Of 200, the 99th percentile was one of the three slowest, and varied twofold between runs.
+/// Rollouts whose canaries are timed. Of 200, the 99th percentile was one of the three slowest, and
+/// varied twofold between runs.
 const CANARIES: usize = 1_000;
 
-/// Rollouts to all targets that are aborted; the median counts. With five, the ratio of the two scales varied by half between runs.
+/// Rollouts to all targets that are aborted; the median counts. With five, the ratio of the two
+/// scales varied by half between runs.
 const ABORTS: usize = 11;
 
 /// Restarts of the server; the slowest counts. Only the first follows much writing.
@@ -78,15 +80,34 @@ async fn measured(setup: &Setup, scale: Scale, server: &mut Server) -> Result<Ve
     let totals = clients.totals();
     eprintln!("aborts, until told and restored: {aborts:.0?}; {totals:?}");
     ensure!(totals.route_frames > 0 && totals.events > 0, "gateways or watchers received nothing");
-    let [told, restored] = [0, 1].map(|at| median(&aborts.iter().map(|abort| abort[at]).collect::<Vec<_>>()).unwrap_or_default());
+    let [told, restored] = [0, 1].map(|at| {
+        median(&aborts.iter().map(|abort| abort[at]).collect::<Vec<_>>()).unwrap_or_default()
+    });
     figure("abort to last target told", told, "ms", Goal::Max(2_000.0));
-    figure("abort to all restored, beyond the instances' start", restored, "ms", Goal::Max(10_000.0));
+    figure(
+        "abort to all restored, beyond the instances' start",
+        restored,
+        "ms",
+        Goal::Max(10_000.0),
+    );
     settle(setup).await;
-    figure("memory, all of it", server.usage()?.resident / f64::from(1 << 20), "MiB", Goal::Max(1_024.0));
-    figure("processor time when idle", idle_cpu(setup, server).await?, "% of a core", Goal::Max(5.0));
+    figure(
+        "memory, all of it",
+        server.usage()?.resident / f64::from(1 << 20),
+        "MiB",
+        Goal::Max(1_024.0),
+    );
+    figure(
+        "processor time when idle",
+        idle_cpu(setup, server).await?,
+        "% of a core",
+        Goal::Max(5.0),
+    );
     let mut restarts = Vec::new();
     for _ in 0..setup.rounds(RESTARTS) {
-        restarts.push(restart(setup, server, &fleet, scale.agents).await.context("restarting the server")?);
+        restarts.push(
+            restart(setup, server, &fleet, scale.agents).await.context("restarting the server")?,
+        );
     }
     eprintln!("restarts, until 99 % and all are back, and writes: {restarts:.0?}");
     let back = restarts.iter().map(|[_, all, _]| *all).fold(0.0, f64::max);
@@ -126,21 +147,36 @@ pub async fn canaries(setup: &Setup, server: &Server, counters: &Counters) -> Re
         counters.clear_timeline();
         let began = Instant::now();
         let rollout = server.deploy(&pipeline, ENVIRONMENT, &release).await?;
-        counters.wait("telling a canary", WAIT_MAX, |_, timeline| timeline.release(&id).assigned.count > 0).await?;
+        counters
+            .wait("telling a canary", WAIT_MAX, |_, timeline| {
+                timeline.release(&id).assigned.count > 0
+            })
+            .await?;
         took.push(since(began, timeline_span(counters, &id, |spans| spans.assigned).first)?);
-        server.api()?.post(&format!("/v1/rollouts/{rollout}/abort"), &json!({ "why": "measured" })).await?;
+        server
+            .api()?
+            .post(&format!("/v1/rollouts/{rollout}/abort"), &json!({ "why": "measured" }))
+            .await?;
         server.ended(&rollout, WAIT_MAX).await?;
         // An aborted release is quarantined.
         let clear = format!("/v1/environments/{ENVIRONMENT}/quarantine/{release}/clear");
         server.api()?.post(&clear, &json!({})).await?;
     }
-    eprintln!("canaries, median and slowest: {:.1?}", [50.0, 100.0].map(|percent| percentile(&mut took, percent)));
+    eprintln!(
+        "canaries, median and slowest: {:.1?}",
+        [50.0, 100.0].map(|percent| percentile(&mut took, percent))
+    );
     percentile(&mut took, 99.0).map(ms).context("no canary was timed")
 }
 
-/// Aborts a rollout that has told every target, of which many fail: how long until the last is told to go back, and until all run the
-/// stable release, beyond the time that instances take to start.
-pub async fn abort(server: &Server, counters: &Counters, agents: u32, stable: &ReleaseId) -> Result<[f64; 2]> {
+/// Aborts a rollout that has told every target, of which many fail: how long until the last is told
+/// to go back, and until all run the stable release, beyond the time that instances take to start.
+pub async fn abort(
+    server: &Server,
+    counters: &Counters,
+    agents: u32,
+    stable: &ReleaseId,
+) -> Result<[f64; 2]> {
     let pipeline = pipeline_name(0);
     let release = server.push(&pipeline, &rolling(FAILING, STALLED), "failing").await?;
     let id: ReleaseId = release.parse()?;
@@ -152,15 +188,22 @@ pub async fn abort(server: &Server, counters: &Counters, agents: u32, stable: &R
     let changed = |spans: swell_loadgen::counters::ReleaseSpans| {
         spans.assigned.count == all && spans.healthy.count + spans.failed.count >= settled
     };
-    counters.wait("changing all targets", WAIT_MAX, |_, timeline| changed(timeline.release(&id))).await?;
+    counters
+        .wait("changing all targets", WAIT_MAX, |_, timeline| changed(timeline.release(&id)))
+        .await?;
 
     counters.clear_timeline();
-    let (api, path, began) = (server.api()?, format!("/v1/rollouts/{rollout}/abort"), Instant::now());
-    // On a thread of its own: a person's request does not wait behind the simulated agents of this process.
-    let request = move || anyhow::Ok(one_thread()?.block_on(api.post(&path, &json!({ "why": "measured" })))?);
+    let (api, path, began) =
+        (server.api()?, format!("/v1/rollouts/{rollout}/abort"), Instant::now());
+    // On a thread of its own: a person's request does not wait behind the simulated agents of this
+    // process.
+    let request =
+        move || anyhow::Ok(one_thread()?.block_on(api.post(&path, &json!({ "why": "measured" })))?);
     tokio::task::spawn_blocking(request).await??;
     eprintln!("abort accepted after {:.0?}", began.elapsed());
-    let is_restored = |timeline: &swell_loadgen::counters::Timeline| timeline.release(stable).healthy.count >= all;
+    let is_restored = |timeline: &swell_loadgen::counters::Timeline| {
+        timeline.release(stable).healthy.count >= all
+    };
     counters.wait("restoring all targets", WAIT_MAX, |_, timeline| is_restored(timeline)).await?;
     let told = since(began, timeline_span(counters, stable, |spans| spans.assigned).last)?;
     let restored = since(began, timeline_span(counters, stable, |spans| spans.healthy).last)?;
@@ -177,17 +220,31 @@ pub async fn idle_cpu(setup: &Setup, server: &Server) -> Result<f64> {
     Ok((server.usage()?.cpu_seconds - before) / began.elapsed().as_secs_f64() * 100.0)
 }
 
-/// Kills the server under its agents and starts it again: how long until 99 % and until all are back, and how often they reported or
-/// joined anew.
-async fn restart(setup: &Setup, server: &mut Server, fleet: &Fleet, agents: u32) -> Result<[f64; 3]> {
-    let last = server.api()?.get("/v1/cluster").await?["last_event"].as_str().context("a cluster without events")?.to_owned();
+/// Kills the server under its agents and starts it again: how long until 99 % and until all are
+/// back, and how often they reported or joined anew.
+async fn restart(
+    setup: &Setup,
+    server: &mut Server,
+    fleet: &Fleet,
+    agents: u32,
+) -> Result<[f64; 3]> {
+    let last = server.api()?.get("/v1/cluster").await?["last_event"]
+        .as_str()
+        .context("a cluster without events")?
+        .to_owned();
     let reports = fleet.counters().totals().report_frames;
     server.kill().await?;
-    fleet.counters().wait("losing all sessions", WAIT_MAX, |totals, _| totals.connected == 0).await?;
+    fleet
+        .counters()
+        .wait("losing all sessions", WAIT_MAX, |totals, _| totals.connected == 0)
+        .await?;
     let began = Instant::now();
     server.resume().await?;
     let most = u64::from(agents) * 99 / 100;
-    fleet.counters().wait("connecting most agents", WAIT_MAX, |totals, _| totals.connected >= most).await?;
+    fleet
+        .counters()
+        .wait("connecting most agents", WAIT_MAX, |totals, _| totals.connected >= most)
+        .await?;
     let most_back = began.elapsed();
     fleet.connected(WAIT_MAX).await?;
     let back = began.elapsed();
@@ -202,7 +259,9 @@ pub async fn events_after(server: &Server, mut cursor: String, kind: &str) -> Re
     let mut connection = server.api()?.connect().await?;
     let mut found = 0;
     loop {
-        let page = connection.json(hyper::Method::GET, &format!("/v1/events?after={cursor}&limit=500"), None).await?;
+        let page = connection
+            .json(hyper::Method::GET, &format!("/v1/events?after={cursor}&limit=500"), None)
+            .await?;
         let items = page["items"].as_array().map(Vec::as_slice).unwrap_or_default();
         let is_counted = |event: &&Value| event["kind"] == kind;
         found += items.iter().filter(is_counted).count();
@@ -213,7 +272,11 @@ pub async fn events_after(server: &Server, mut cursor: String, kind: &str) -> Re
     }
 }
 
-fn timeline_span(counters: &Counters, release: &ReleaseId, span: fn(swell_loadgen::counters::ReleaseSpans) -> Span) -> Span {
+fn timeline_span(
+    counters: &Counters,
+    release: &ReleaseId,
+    span: fn(swell_loadgen::counters::ReleaseSpans) -> Span,
+) -> Span {
     span(counters.timeline().release(release))
 }
 

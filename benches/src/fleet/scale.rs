@@ -1,4 +1,5 @@
-//! What there is while a server is measured: targets, pipelines, open rollouts. Sets it up through the API; measures nothing.
+//! What there is while a server is measured: targets, pipelines, open rollouts. Sets it up through
+//! the API; measures nothing.
 
 use std::time::Duration;
 
@@ -36,13 +37,20 @@ pub struct Scale {
     pub groups: u32,
     /// Pipelines; all of them run on all agents, and have an open rollout in each group.
     pub pipelines: u32,
-    /// Whether the connected agents join with a key and use TLS, as those on other machines than the server's do.
+    /// Whether the connected agents join with a key and use TLS, as those on other machines than
+    /// the server's do.
     pub is_encrypted: bool,
 }
 
 impl Scale {
     pub fn base(quick: bool) -> Self {
-        Self { agents: if quick { 300 } else { 17_000 }, others: 0, groups: 0, pipelines: 1, is_encrypted: false }
+        Self {
+            agents: if quick { 300 } else { 17_000 },
+            others: 0,
+            groups: 0,
+            pipelines: 1,
+            is_encrypted: false,
+        }
     }
 
     pub fn large(quick: bool) -> Self {
@@ -58,13 +66,19 @@ impl Scale {
         self.groups * self.pipelines
     }
 
-    /// Gives `server` all of it; the connected agents, on which the first release of every pipeline runs.
+    /// Gives `server` all of it; the connected agents, on which the first release of every pipeline
+    /// runs.
     pub async fn set_up(&self, server: &Server) -> Result<Fleet> {
         let api = server.api()?;
-        api.post("/v1/environments", &json!({ "name": ENVIRONMENT, "selector": { ROLE: ENVIRONMENT } })).await?;
+        api.post(
+            "/v1/environments",
+            &json!({ "name": ENVIRONMENT, "selector": { ROLE: ENVIRONMENT } }),
+        )
+        .await?;
         for group in 0..self.groups {
             let (name, size) = (group_name(group), self.others / self.groups);
-            api.post("/v1/environments", &json!({ "name": name, "selector": { GROUP: name } })).await?;
+            api.post("/v1/environments", &json!({ "name": name, "selector": { GROUP: name } }))
+                .await?;
             let mut options = FleetOptions::new(server.listen, size);
             options.first = self.agents + group * size;
             options.labels = [(GROUP.to_owned(), name)].into();
@@ -75,7 +89,12 @@ impl Scale {
         let mut options = FleetOptions::new(server.listen, self.agents);
         options.labels = [(ROLE.to_owned(), ENVIRONMENT.to_owned())].into();
         let fleet = Fleet::start(if self.is_encrypted {
-            let token = server.join_token(self.agents, &["--zone", "*", "--label", &format!("{ROLE}={ENVIRONMENT}")]).await?;
+            let token = server
+                .join_token(
+                    self.agents,
+                    &["--zone", "*", "--label", &format!("{ROLE}={ENVIRONMENT}")],
+                )
+                .await?;
             options.joined(&token.parse()?).await?
         } else {
             options.enrolled(&api).await?
@@ -97,7 +116,8 @@ impl Scale {
     }
 }
 
-/// Connects gateways and watchers, to which the server sends routes and events while it is measured.
+/// Connects gateways and watchers, to which the server sends routes and events while it is
+/// measured.
 pub async fn clients(server: &Server) -> Result<Clients> {
     let mut clients = Clients::default();
     for number in 0..GATEWAYS {
@@ -120,7 +140,8 @@ fn group_name(group: u32) -> String {
     format!("group-{group}")
 }
 
-/// A pipeline file whose rollouts change all targets at once; on a share of them it fails, on another it never ends.
+/// A pipeline file whose rollouts change all targets at once; on a share of them it fails, on
+/// another it never ends.
 pub fn rolling(fail_percent: u32, stall_percent: u32) -> String {
     let deploy = "strategy = \"rolling\"\nmax_unavailable = \"100%\"\nmax_failures = \"50%\"\ndeadline = \"1h\"";
     file(fail_percent, stall_percent, deploy)
@@ -131,7 +152,10 @@ pub fn canary(bake: Duration) -> String {
     file(
         0,
         0,
-        &format!("strategy = \"canary\"\nwaves = [1, \"100%\"]\nmax_unavailable = \"100%\"\nbake = \"{}s\"", bake.as_secs()),
+        &format!(
+            "strategy = \"canary\"\nwaves = [1, \"100%\"]\nmax_unavailable = \"100%\"\nbake = \"{}s\"",
+            bake.as_secs()
+        ),
     )
 }
 

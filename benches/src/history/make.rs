@@ -1,9 +1,10 @@
-//! Writes the folder of a server that has been at work for some days: builds, releases, deploys and events in the shape in which the
-//! product leaves them. What is due is in the archive; half of the pipelines keep their history for a week, the others for the default
-//! time.
+//! Writes the folder of a server that has been at work for some days: builds, releases, deploys and
+//! events in the shape in which the product leaves them. What is due is in the archive; half of the
+//! pipelines keep their history for a week, the others for the default time.
 //!
-//! The records are made by the product's own rules, with made-up times and ids that follow from a seed. Events that no rule has a part in
-//! (what targets report) fill up the number that is asked for. Must not know what is measured on the folder.
+//! The records are made by the product's own rules, with made-up times and ids that follow from a
+//! seed. Events that no rule has a part in (what targets report) fill up the number that is asked
+//! for. Must not know what is measured on the folder.
 
 use std::{
     collections::BTreeMap,
@@ -23,8 +24,8 @@ use swell_model::{
     build::{AttemptEnd, Build, BuildFailure, Cause, Phase, PhaseRecord, Resources},
     clock::MonotonicTime,
     command::{
-        Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction, Outcome, PipelineAction, RepositoryAction,
-        RolloutAction, StoredArtifact,
+        Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction, Outcome,
+        PipelineAction, RepositoryAction, RolloutAction, StoredArtifact,
     },
     digest::Digest,
     event::{Event, EventKind, EventSeq, Subject},
@@ -79,7 +80,13 @@ impl Size {
     /// The same cluster on its first day.
     pub fn first_day(self) -> Self {
         let day = |count: u64| (count / self.days).max(1);
-        Self { days: 1, builds: day(self.builds), events: day(self.events), releases: day(self.releases), seed: self.seed }
+        Self {
+            days: 1,
+            builds: day(self.builds),
+            events: day(self.events),
+            releases: day(self.releases),
+            seed: self.seed,
+        }
     }
 
     /// Reads `--days N` and the like.
@@ -94,7 +101,9 @@ impl Size {
                 "--releases" => &mut size.releases,
                 "--seed" => &mut size.seed,
                 _ if argument.starts_with('-') || folder.is_some() => {
-                    bail!("usage: make-history DIR [--days N] [--builds N] [--events N] [--releases N] [--seed N]")
+                    bail!(
+                        "usage: make-history DIR [--days N] [--builds N] [--events N] [--releases N] [--seed N]"
+                    )
                 }
                 _ => {
                     folder = Some(PathBuf::from(argument));
@@ -119,18 +128,31 @@ pub fn pipeline(number: u64) -> Result<PipelineName> {
 
 /// Writes a history of `size` that ends now into `data`, which does not exist or is empty.
 pub async fn make(data: &Path, size: Size) -> Result<()> {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).context("the clock is before 1970")?.as_millis() as u64;
-    std::fs::create_dir_all(data).with_context(|| format!("failed to create {}", data.display()))?;
-    let occupied = std::fs::read_dir(data).with_context(|| format!("failed to read {}", data.display()))?.next().is_some();
+    let now = SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .context("the clock is before 1970")?
+        .as_millis() as u64;
+    std::fs::create_dir_all(data)
+        .with_context(|| format!("failed to create {}", data.display()))?;
+    let occupied = std::fs::read_dir(data)
+        .with_context(|| format!("failed to read {}", data.display()))?
+        .next()
+        .is_some();
     ensure!(!occupied, "{} is not empty; name a new folder", data.display());
-    let content: Arc<dyn ContentStore> = Arc::new(Embedded::open(data.join("content"), EmbeddedOptions::default()).await?);
+    let content: Arc<dyn ContentStore> =
+        Arc::new(Embedded::open(data.join("content"), EmbeddedOptions::default()).await?);
     let mut maker = Maker::new(BulkFolder::create(data, 1)?, content, size, Timestamp(now))?;
     maker.begin().await?;
     let began = Instant::now();
     for first in (0..size.builds).step_by(BATCH as usize) {
         maker.builds(first..size.builds.min(first + BATCH)).await?;
         if first % (BATCH * 100) == 0 {
-            eprintln!("{first} of {} builds, {} events, {:.0?}", size.builds, maker.events, began.elapsed());
+            eprintln!(
+                "{first} of {} builds, {} events, {:.0?}",
+                size.builds,
+                maker.events,
+                began.elapsed()
+            );
         }
     }
     maker.finish().await
@@ -144,16 +166,23 @@ struct Maker {
     to: Timestamp,
     settings: ArchiveSettings,
     file: PipelineFile,
-    /// Events that are old enough for the archive go there at once; none: the others go to the event log.
+    /// Events that are old enough for the archive go there at once; none: the others go to the
+    /// event log.
     writer: Option<EventsWriter>,
     events: u64,
 }
 
 impl Maker {
-    fn new(folder: BulkFolder, content: Arc<dyn ContentStore>, size: Size, to: Timestamp) -> Result<Self> {
+    fn new(
+        folder: BulkFolder,
+        content: Arc<dyn ContentStore>,
+        size: Size,
+        to: Timestamp,
+    ) -> Result<Self> {
         let file = *file()?;
         let from = Timestamp(to.0.saturating_sub(size.days * DAY_MS));
-        let (settings, writer) = (ArchiveSettings::default(), Some(EventsWriter::new(Digest::default())));
+        let (settings, writer) =
+            (ArchiveSettings::default(), Some(EventsWriter::new(Digest::default())));
         Ok(Self { folder, content, size, from, to, settings, file, writer, events: 0 })
     }
 
@@ -173,19 +202,34 @@ impl Maker {
     /// When build `number` was requested.
     fn at(&self, number: u64) -> Timestamp {
         let span = u128::from(self.to.since(self.from).0);
-        Timestamp(self.from.0 + 1000 + (span * u128::from(number) / u128::from(self.size.builds + 1)) as u64)
+        Timestamp(
+            self.from.0
+                + 1000
+                + (span * u128::from(number) / u128::from(self.size.builds + 1)) as u64,
+        )
     }
 
     /// Pipelines, runners, an environment and its targets.
     async fn begin(&mut self) -> Result<()> {
         let mut actions: Vec<Action> = vec![
-            EnvironmentAction::Create { name: ENVIRONMENT.parse()?, selector: BTreeMap::new(), policy: PolicyLimits::default() }
-                .into(),
+            EnvironmentAction::Create {
+                name: ENVIRONMENT.parse()?,
+                selector: BTreeMap::new(),
+                policy: PolicyLimits::default(),
+            }
+            .into(),
         ];
         for number in 0..PIPELINES {
-            let history = if number % 2 == 0 { Retention::default().history } else { Millis(7 * DAY_MS) };
+            let history =
+                if number % 2 == 0 { Retention::default().history } else { Millis(7 * DAY_MS) };
             let name = pipeline(number)?;
-            actions.push(RepositoryAction::Create { name: name.as_str().parse()?, default_branch: "main".into() }.into());
+            actions.push(
+                RepositoryAction::Create {
+                    name: name.as_str().parse()?,
+                    default_branch: "main".into(),
+                }
+                .into(),
+            );
             let create = PipelineAction::Create {
                 name: name.clone(),
                 source: Source::Hosted(name.as_str().parse()?),
@@ -198,15 +242,27 @@ impl Maker {
         }
         let resources = Resources { cpu_millis: 64_000, memory: ByteSize(256 << 30) };
         for number in 0..RUNNERS {
-            actions
-                .push(FleetAction::RegisterRunner { name: format!("runner-{number}").parse()?, info: resources.into() }.into());
+            actions.push(
+                FleetAction::RegisterRunner {
+                    name: format!("runner-{number}").parse()?,
+                    info: resources.into(),
+                }
+                .into(),
+            );
         }
         for number in 0..TARGETS {
             actions.push(FleetAction::Join { info: info(number, ENVIRONMENT)? }.into());
         }
-        actions
-            .push(FleetAction::RecordPresence { server: 1, connected: (0..TARGETS).collect(), disconnected: [].into() }.into());
-        let commands: Vec<Command> = actions.into_iter().map(|action| self.command(self.from, action)).collect();
+        actions.push(
+            FleetAction::RecordPresence {
+                server: 1,
+                connected: (0..TARGETS).collect(),
+                disconnected: [].into(),
+            }
+            .into(),
+        );
+        let commands: Vec<Command> =
+            actions.into_iter().map(|action| self.command(self.from, action)).collect();
         let events = self.folder.batch(|batch| {
             let mut events = Vec::new();
             for command in &commands {
@@ -217,36 +273,49 @@ impl Maker {
         self.keep(events).await
     }
 
-    /// The builds with these numbers, each from its request to its end, and the events that fall between.
+    /// The builds with these numbers, each from its request to its end, and the events that fall
+    /// between.
     async fn builds(&mut self, numbers: std::ops::Range<u64>) -> Result<()> {
         let (size, before, environment) = (self.size, self.events, ENVIRONMENT.parse()?);
-        let wanted = |builds: u64| (u128::from(size.events) * u128::from(builds) / u128::from(size.builds)) as u64;
+        let wanted = |builds: u64| {
+            (u128::from(size.events) * u128::from(builds) / u128::from(size.builds)) as u64
+        };
         let mut steps: Vec<(u64, Timestamp, Vec<Command>)> = Vec::new();
         for number in numbers {
             let at = self.at(number);
             let later = |place: usize| Timestamp(at.0 + 10 * place as u64);
             let actions = self.steps(number)?.into_iter().enumerate();
-            steps.push((number, at, actions.map(|(place, action)| self.command(later(place), action)).collect()));
+            steps.push((
+                number,
+                at,
+                actions.map(|(place, action)| self.command(later(place), action)).collect(),
+            ));
         }
         let events = self.folder.batch(|batch| {
             let mut events = Vec::new();
             for (number, at, commands) in steps {
                 events.extend(one_build(batch, commands, &environment)?);
-                let missing = wanted(number + 1).saturating_sub(before + events.len() as u64) as u32;
-                events.extend(batch.note(missing, |seq, previous| report(size.seed, seq, previous, at))?);
+                let missing =
+                    wanted(number + 1).saturating_sub(before + events.len() as u64) as u32;
+                events.extend(
+                    batch.note(missing, |seq, previous| report(size.seed, seq, previous, at))?,
+                );
             }
             Ok(events)
         })?;
         self.keep(events).await
     }
 
-    /// What happens to build `number`. Its own id is not known before it is requested; it stands as 0 here.
+    /// What happens to build `number`. Its own id is not known before it is requested; it stands as
+    /// 0 here.
     fn steps(&self, number: u64) -> Result<Vec<Action>> {
         let pipeline = pipeline(random(self.size.seed, number) % PIPELINES)?;
-        let commit = Digest::of(format!("{} {number}", self.size.seed).as_bytes()).hex()[..40].parse()?;
+        let commit =
+            Digest::of(format!("{} {number}", self.size.seed).as_bytes()).hex()[..40].parse()?;
         let git_ref = "refs/heads/main".to_owned();
         // Evenly spread: as many builds as releases are asked for make one.
-        let makes_release = (number + 1) * self.size.releases / self.size.builds > number * self.size.releases / self.size.builds;
+        let makes_release = (number + 1) * self.size.releases / self.size.builds
+            > number * self.size.releases / self.size.builds;
         if makes_release {
             let digest = Digest::of(format!("artifact {} {number}", self.size.seed).as_bytes());
             let artifact = StoredArtifact {
@@ -258,12 +327,20 @@ impl Maker {
                 provenance: None,
             };
             let file = Box::new(self.file.clone());
-            return Ok(vec![BuildAction::ImportArtifact { pipeline, commit, git_ref, artifact, file }.into()]);
+            return Ok(vec![
+                BuildAction::ImportArtifact { pipeline, commit, git_ref, artifact, file }.into(),
+            ]);
         }
         let build = BuildId(0);
         let runner: RunnerName = format!("runner-{}", number % RUNNERS).parse()?;
-        let request =
-            BuildAction::Request { pipeline, commit, git_ref, cause: Cause::Push, again: false, resources: Resources::default() };
+        let request = BuildAction::Request {
+            pipeline,
+            commit,
+            git_ref,
+            cause: Cause::Push,
+            again: false,
+            resources: Resources::default(),
+        };
         if number + QUEUED >= self.size.builds {
             return Ok(vec![request.into()]);
         }
@@ -280,9 +357,18 @@ impl Maker {
             phase: Phase::Build,
             reason: "`make` ended with exit code 2".to_owned(),
             hint: "read the log's last lines".to_owned(),
-            output: format!("src/lib.rs:{}: cannot find value `total` in this scope\n", number % 977).repeat(3),
+            output: format!(
+                "src/lib.rs:{}: cannot find value `total` in this scope\n",
+                number % 977
+            )
+            .repeat(3),
         };
-        let end = BuildAction::EndAttempt { build, attempt: 1, end: AttemptEnd::Failed(failure), log: None };
+        let end = BuildAction::EndAttempt {
+            build,
+            attempt: 1,
+            end: AttemptEnd::Failed(failure),
+            log: None,
+        };
         Ok(vec![
             request.into(),
             BuildAction::Assign { build, runner }.into(),
@@ -298,9 +384,13 @@ impl Maker {
         let sealed_before = Timestamp(self.to.0.saturating_sub(self.settings.events_kept.0));
         let mut pending: std::collections::VecDeque<Event> = events.into();
         while let Some(event) = pending.pop_front() {
-            if event.at >= sealed_before && self.writer.as_ref().is_some_and(|writer| writer.count() > 0) {
+            if event.at >= sealed_before
+                && self.writer.as_ref().is_some_and(|writer| writer.count() > 0)
+            {
                 pending.push_front(event);
-                pending.extend(self.seal(pending.back().map_or(sealed_before, |event| event.at)).await?);
+                pending.extend(
+                    self.seal(pending.back().map_or(sealed_before, |event| event.at)).await?,
+                );
                 self.writer = None;
                 continue;
             }
@@ -309,12 +399,14 @@ impl Maker {
                     let at = event.at;
                     writer.push(&event)?;
                     if writer.count() >= self.settings.events_at_once || writer.is_full() {
-                        pending.extend(self.seal(pending.back().map_or(at, |event| event.at)).await?);
+                        pending
+                            .extend(self.seal(pending.back().map_or(at, |event| event.at)).await?);
                     }
                 }
                 _ => {
                     self.writer = None;
-                    let rest: Vec<Event> = std::iter::once(event).chain(pending.drain(..)).collect();
+                    let rest: Vec<Event> =
+                        std::iter::once(event).chain(pending.drain(..)).collect();
                     self.folder.events().append(&rest)?;
                 }
             }
@@ -322,12 +414,18 @@ impl Maker {
         Ok(())
     }
 
-    /// Seals what was written, begins the next segment, and returns the events of the command that says so.
+    /// Seals what was written, begins the next segment, and returns the events of the command that
+    /// says so.
     async fn seal(&mut self, at: Timestamp) -> Result<Vec<Event>> {
         let Some(writer) = self.writer.take() else { return Ok(Vec::new()) };
         let SealedEvents { sealed, up_to, head } = writer.finish()?;
         self.content.put(stream_of(sealed.bytes), Some(sealed.summary.digest)).await?;
-        let forget = ClusterAction::ArchiveEvents { up_to, chain_head: head, segment: sealed.summary, lost_up_to: None };
+        let forget = ClusterAction::ArchiveEvents {
+            up_to,
+            chain_head: head,
+            segment: sealed.summary,
+            lost_up_to: None,
+        };
         let command = self.command(at, forget);
         let (_, events) = self.folder.batch(|batch| batch.apply(&command))?;
         self.folder.events().forget_up_to(up_to, || true)?;
@@ -341,20 +439,22 @@ impl Maker {
         let Self { folder, content, settings, to, from, .. } = self;
         let (began, events) = (Instant::now(), folder.events());
         let source = Arc::new(Shared { folder: Mutex::new(Some(folder)), events });
-        let mut archiver = Archiver::new(Arc::clone(&source) as Arc<dyn ArchiveSource>, content, settings);
-        let propose = |action: Action| -> futures::future::BoxFuture<'_, Result<Outcome, ProposeError>> {
-            let command = Command {
-                action,
-                principal: Principal::system("archiver"),
-                at: to,
-                monotonic: MonotonicTime { run: 1, elapsed: to.since(from) },
-                idempotency_key: None,
-                fingerprint: None,
-                epoch: None,
-                if_revision: None,
+        let mut archiver =
+            Archiver::new(Arc::clone(&source) as Arc<dyn ArchiveSource>, content, settings);
+        let propose =
+            |action: Action| -> futures::future::BoxFuture<'_, Result<Outcome, ProposeError>> {
+                let command = Command {
+                    action,
+                    principal: Principal::system("archiver"),
+                    at: to,
+                    monotonic: MonotonicTime { run: 1, elapsed: to.since(from) },
+                    idempotency_key: None,
+                    fingerprint: None,
+                    epoch: None,
+                    if_revision: None,
+                };
+                Box::pin(std::future::ready(source.apply(&command)))
             };
-            Box::pin(std::future::ready(source.apply(&command)))
-        };
         let mut steps = 0;
         while archiver.step(&propose).await? {
             steps += 1;
@@ -379,7 +479,9 @@ impl Shared {
         let mut folder = self.folder.lock().unwrap_or_else(PoisonError::into_inner);
         let stopped = |why: String| ProposeError::Stopped(why);
         let folder = folder.as_mut().ok_or_else(|| stopped("the folder is closed".to_owned()))?;
-        let (outcome, events) = folder.batch(|batch| batch.apply(command)).map_err(|error| stopped(error.to_string()))?;
+        let (outcome, events) = folder
+            .batch(|batch| batch.apply(command))
+            .map_err(|error| stopped(error.to_string()))?;
         self.events.append(&events).map_err(|error| stopped(error.to_string()))?;
         Ok(outcome)
     }
@@ -389,7 +491,10 @@ impl ArchiveSource for Shared {
     fn view(&self) -> View {
         let folder = self.folder.lock().unwrap_or_else(PoisonError::into_inner);
         // It is taken out only after the archiver has ended.
-        folder.as_ref().map(BulkFolder::view).unwrap_or_else(|| unreachable!("the archiver has ended"))
+        folder
+            .as_ref()
+            .map(BulkFolder::view)
+            .unwrap_or_else(|| unreachable!("the archiver has ended"))
     }
 
     fn events(&self) -> EventStore {
@@ -398,7 +503,11 @@ impl ArchiveSource for Shared {
 }
 
 /// Applies the commands of one build, with the id that its request got, and deploys its release.
-fn one_build(batch: &mut Batch<'_>, commands: Vec<Command>, environment: &EnvironmentName) -> Result<Vec<Event>, RuleError> {
+fn one_build(
+    batch: &mut Batch<'_>,
+    commands: Vec<Command>,
+    environment: &EnvironmentName,
+) -> Result<Vec<Event>, RuleError> {
     let (mut id, mut events) = (BuildId(0), Vec::new());
     for mut command in commands {
         if let Action::Build(
@@ -416,7 +525,8 @@ fn one_build(batch: &mut Batch<'_>, commands: Vec<Command>, environment: &Enviro
         }
         events.extend(happened);
         if matches!(command.action, Action::Build(BuildAction::ImportArtifact { .. }))
-            && let Some(release) = batch.tables().get::<Build>(&key(id.0))?.and_then(|build| build.release)
+            && let Some(release) =
+                batch.tables().get::<Build>(&key(id.0))?.and_then(|build| build.release)
         {
             let create = RolloutAction::Create {
                 environment: environment.clone(),
@@ -440,7 +550,12 @@ fn one_rollout(batch: &mut Batch<'_>, create: Command) -> Result<Vec<Event>, Rul
     let head: RolloutHead = batch.tables().get(&key(rollout.0))?.ok_or_else(missing)?;
     let steps: [Action; 4] = [
         start_or_reject(batch.tables(), &head, Default::default())?.into(),
-        RolloutAction::AssignTargets { rollout, targets: (0..TARGETS).collect(), left_out: [].into() }.into(),
+        RolloutAction::AssignTargets {
+            rollout,
+            targets: (0..TARGETS).collect(),
+            left_out: [].into(),
+        }
+        .into(),
         healthy(head, 0..TARGETS, AssignedBy::Change(rollout), rollout.0).into(),
         pass(rollout, TARGETS).into(),
     ];

@@ -32,7 +32,8 @@ fn target(seed: u64) -> SimulatedTarget {
 }
 
 fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
-    let env = [(START_MS, 100), (FAIL_PERCENT, fail_percent)].map(|(name, value)| (name.to_owned(), value.to_string()));
+    let env = [(START_MS, 100), (FAIL_PERCENT, fail_percent)]
+        .map(|(name, value)| (name.to_owned(), value.to_string()));
     let settings = Service { env: env.into(), ..Service::default() };
     let ports = [("http".parse().unwrap(), vec![20_000, 20_001])].into();
     let release = DesiredRelease {
@@ -58,7 +59,11 @@ fn desired(index: u64, release: &str, fail_percent: u64) -> DesiredTarget {
 fn said(target: &mut SimulatedTarget) -> (u64, Progress, Vec<(String, InstanceState)>) {
     let message = target.take_message().expect("something is reported");
     let [report] = message.reports.as_slice() else { panic!("one report: {:?}", message.reports) };
-    let instances = report.instances.iter().map(|instance| (instance.release.to_string(), instance.state)).collect();
+    let instances = report
+        .instances
+        .iter()
+        .map(|instance| (instance.release.to_string(), instance.state))
+        .collect();
     (message.sequence, report.progress, instances)
 }
 
@@ -78,9 +83,15 @@ fn new_release_starts_beside_the_old_one_which_drains_until_it_is_routed() {
     assert_eq!(said(&mut target), (2, Progress::Healthy, vec![shop(1, Serving)]));
 
     target.follow(&desired(2, "shop@2", 0), 1000);
-    assert_eq!(said(&mut target), (3, Progress::Starting, vec![shop(1, Serving), shop(2, Starting)]));
+    assert_eq!(
+        said(&mut target),
+        (3, Progress::Starting, vec![shop(1, Serving), shop(2, Starting)])
+    );
     target.advance(1100);
-    assert_eq!(said(&mut target), (4, Progress::Healthy, vec![shop(2, Serving), shop(1, Draining)]));
+    assert_eq!(
+        said(&mut target),
+        (4, Progress::Healthy, vec![shop(2, Serving), shop(1, Draining)])
+    );
     target.routed(3);
     assert_eq!(target.take_message(), None, "those routes still show the old instance as serving");
     target.routed(4);
@@ -159,5 +170,9 @@ fn share_of_failing_targets_is_what_was_asked_for() {
     let release = "shop@3".parse().unwrap();
     let failing = (0..10_000).filter(|seed| super::is_chosen(*seed, &release, 20)).count();
     assert!((1_900..2_100).contains(&failing), "{failing}");
-    assert!((0..10_000).all(|seed| !super::is_chosen(seed, &release, 0) && super::is_chosen(seed, &release, 100)));
+    assert!(
+        (0..10_000)
+            .all(|seed| !super::is_chosen(seed, &release, 0)
+                && super::is_chosen(seed, &release, 100))
+    );
 }

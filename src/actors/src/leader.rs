@@ -1,6 +1,7 @@
-//! The leader's part of the tree: one actor for the queue, and one for each pipeline, open build and open rollout. They are spawned and
-//! woken by the changes that concern their subjects; all of state is compared only when an epoch begins and every [`COMPARE_EVERY`]. All
-//! end as soon as this server no longer leads.
+//! The leader's part of the tree: one actor for the queue, and one for each pipeline, open build
+//! and open rollout. They are spawned and woken by the changes that concern their subjects; all of
+//! state is compared only when an epoch begins and every [`COMPARE_EVERY`]. All end as soon as this
+//! server no longer leads.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -38,10 +39,12 @@ use swell_model::{
 };
 use swell_raft::{FeedItem, View};
 
-/// How often all of state is compared with the actors: a change that woke nobody must not be lost for ever.
+/// How often all of state is compared with the actors: a change that woke nobody must not be lost
+/// for ever.
 const COMPARE_EVERY: Duration = Duration::from_secs(30);
 
-/// Parts of the actors that are woken one after the other within that time, so that not all of them read state at once.
+/// Parts of the actors that are woken one after the other within that time, so that not all of them
+/// read state at once.
 const COMPARE_PARTS: u64 = 30;
 
 /// Failures that are recorded at once; the proposer groups them into one log entry.
@@ -62,14 +65,25 @@ pub(crate) enum LeaderMessage {
 
 impl ractor::Message for LeaderMessage {}
 
-/// Whom changes affect that the leader has not looked at; one message to the leader is on its way while it is not empty.
+/// Whom changes affect that the leader has not looked at; one message to the leader is on its way
+/// while it is not empty.
 #[derive(Default)]
 struct Inbox(Mutex<BTreeMap<Controller, bool>>);
 
 impl Inbox {
     /// Adds to it; true: the leader is to be told.
     fn add(&self, affected: Affected) -> bool {
-        let Affected { scheduler, cleanup, servers, pipelines, crons, triggers, builds, rollouts, .. } = affected;
+        let Affected {
+            scheduler,
+            cleanup,
+            servers,
+            pipelines,
+            crons,
+            triggers,
+            builds,
+            rollouts,
+            ..
+        } = affected;
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let was_empty = waiting.is_empty();
         waiting.extend(scheduler.then_some((Controller::Scheduler, true)));
@@ -77,9 +91,15 @@ impl Inbox {
         waiting.extend(servers.then_some((Controller::Membership, true)));
         waiting.extend(pipelines.into_iter().map(|name| (Controller::Pipeline(name), true)));
         waiting.extend(crons.into_iter().map(|name| (Controller::Cron(name), true)));
-        waiting.extend(triggers.into_iter().flat_map(Controller::of_trigger).map(|controller| (controller, true)));
+        waiting.extend(
+            triggers
+                .into_iter()
+                .flat_map(Controller::of_trigger)
+                .map(|controller| (controller, true)),
+        );
         waiting.extend(builds.into_iter().map(|(id, is_open)| (Controller::Build(id), is_open)));
-        waiting.extend(rollouts.into_iter().map(|(id, is_open)| (Controller::Rollout(id), is_open)));
+        waiting
+            .extend(rollouts.into_iter().map(|(id, is_open)| (Controller::Rollout(id), is_open)));
         was_empty && !waiting.is_empty()
     }
 
@@ -117,10 +137,12 @@ impl Actor for Leader {
         myself: ActorRef<LeaderMessage>,
         arguments: LeaderArguments,
     ) -> Result<LeaderState, ActorProcessingErr> {
-        let (epoch, server, sessions) = (arguments.epoch, arguments.server, arguments.sessions.clone());
+        let (epoch, server, sessions) =
+            (arguments.epoch, arguments.server, arguments.sessions.clone());
         let context = Arc::new(LeaderContext::start(arguments)?);
         begin_epoch(&context, server).await?;
-        // Whoever was connected before this server was started again may be gone. Rollouts must not decide by that.
+        // Whoever was connected before this server was started again may be gone. Rollouts must not
+        // decide by that.
         sessions.record_presence(server).await?;
         swell_system::crash::panic_point("leader");
         let inbox = Arc::new(Inbox::default());
@@ -171,7 +193,8 @@ impl Actor for Leader {
                 if part == 0 {
                     state.spawn_missing(&myself).await?;
                 }
-                let of_part = state.children.iter().filter(|(controller, _)| part_of(controller) == part);
+                let of_part =
+                    state.children.iter().filter(|(controller, _)| part_of(controller) == part);
                 of_part.for_each(|(_, child)| child.wake());
                 if state.context.task_failures.take_changed() || part == 0 {
                     state.record_failures().await?;
@@ -201,7 +224,9 @@ impl Actor for Leader {
                 }
             }
             SupervisionEvent::ActorFailed(cell, error) => {
-                let Some(controller) = state.controllers.remove(&cell.get_id()) else { return Ok(()) };
+                let Some(controller) = state.controllers.remove(&cell.get_id()) else {
+                    return Ok(());
+                };
                 state.children.remove(&controller);
                 let failed = state.failures.entry(controller.clone()).or_default();
                 let delay = failed.failures.count(Instant::now());
@@ -234,7 +259,9 @@ async fn begin_epoch(context: &LeaderContext, server: u64) -> Result<(), ActorPr
     match context.node.propose(proposal).await {
         Ok(_) => Ok(()),
         // This server leads the same term still, and its actors are started anew.
-        Err(ProposeError::Rejected(Rejection::StaleEpoch { now, .. })) if now == context.epoch => Ok(()),
+        Err(ProposeError::Rejected(Rejection::StaleEpoch { now, .. })) if now == context.epoch => {
+            Ok(())
+        }
         Err(error) => Err(error.into()),
     }
 }
@@ -265,7 +292,9 @@ async fn follow(context: Arc<LeaderContext>, inbox: Arc<Inbox>, leader: ActorRef
 
 async fn start_over(context: &LeaderContext, view: View) -> Result<(), TablesError> {
     let index = view.applied();
-    let Some(built) = blocking(move || LeaderProjections::from_tables(&view)).await else { return Ok(()) };
+    let Some(built) = blocking(move || LeaderProjections::from_tables(&view)).await else {
+        return Ok(());
+    };
     let built = built?;
     context.absence_clock.update(built.presence.connected().clone());
     *context.projections_mut() = built;
@@ -302,9 +331,14 @@ fn part_of(controller: &Controller) -> u64 {
 
 impl LeaderState {
     /// Starts an actor for everything that needs one and has none.
-    async fn spawn_missing(&mut self, myself: &ActorRef<LeaderMessage>) -> Result<(), ActorProcessingErr> {
+    async fn spawn_missing(
+        &mut self,
+        myself: &ActorRef<LeaderMessage>,
+    ) -> Result<(), ActorProcessingErr> {
         let view = self.context.node.view();
-        let Some(controllers) = blocking(move || controllers_in(&view)).await else { return Ok(()) };
+        let Some(controllers) = blocking(move || controllers_in(&view)).await else {
+            return Ok(());
+        };
         let notifiers = (0..self.context.receivers.len()).map(Controller::Notifier);
         for controller in notifiers.chain(controllers?) {
             if !self.children.contains_key(&controller) {
@@ -315,7 +349,11 @@ impl LeaderState {
     }
 
     /// Starts an actor, unless it failed and must rest.
-    async fn spawn(&mut self, controller: Controller, myself: &ActorRef<LeaderMessage>) -> Result<(), ActorProcessingErr> {
+    async fn spawn(
+        &mut self,
+        controller: Controller,
+        myself: &ActorRef<LeaderMessage>,
+    ) -> Result<(), ActorProcessingErr> {
         if self.restart_at.get(&controller).is_some_and(|until| Instant::now() < *until) {
             return Ok(());
         }
@@ -331,18 +369,26 @@ impl LeaderState {
         let now = Instant::now();
         let is_failing = |failed: &Failed| failed.failures.is_failing(now);
         let failing = self.failures.iter().filter(|(_, failed)| is_failing(failed));
-        let failing = failing.map(|(controller, failed)| (controller.subject(), failed.why.clone()));
+        let failing =
+            failing.map(|(controller, failed)| (controller.subject(), failed.why.clone()));
         let failing = failing.chain(self.context.task_failures.failing()).collect();
         let mut recorded = Vec::new();
-        self.context.node.view().for_each(Scan::all(), |failure: ActorFailure| recorded.push(failure))?;
+        self.context
+            .node
+            .view()
+            .for_each(Scan::all(), |failure: ActorFailure| recorded.push(failure))?;
         let context = &*self.context;
         let record = |(subject, why)| async move {
             // The next comparison of all actors with state tries again.
-            if let Err(error) = context.propose("leader", ClusterAction::RecordActorFailure { subject, why }).await {
+            if let Err(error) =
+                context.propose("leader", ClusterAction::RecordActorFailure { subject, why }).await
+            {
                 tracing::warn!(%error, "failed to record which actors fail");
             }
         };
-        stream::iter(actor_failure::changes(&recorded, &failing)).for_each_concurrent(RECORD_AT_ONCE, record).await;
+        stream::iter(actor_failure::changes(&recorded, &failing))
+            .for_each_concurrent(RECORD_AT_ONCE, record)
+            .await;
         Ok(())
     }
 }
@@ -365,12 +411,17 @@ fn controllers_in(view: &View) -> Result<Vec<Controller>, TablesError> {
         Controller::Certificates,
     ];
     view.for_each(Scan::all(), |pipeline: Pipeline| {
-        controllers.extend(pipeline.cron.is_some().then(|| Controller::Cron(pipeline.name.clone())));
+        controllers
+            .extend(pipeline.cron.is_some().then(|| Controller::Cron(pipeline.name.clone())));
         controllers.push(Controller::Pipeline(pipeline.name));
     })?;
-    view.for_each(Scan::all(), |trigger: Trigger| controllers.extend(Controller::of_trigger(trigger.pipeline)))?;
+    view.for_each(Scan::all(), |trigger: Trigger| {
+        controllers.extend(Controller::of_trigger(trigger.pipeline))
+    })?;
     view.for_each(Scan::all(), |open: OpenBuild| controllers.push(Controller::Build(open.build)))?;
-    view.for_each(Scan::all(), |open: OpenRollout| controllers.push(Controller::Rollout(open.rollout)))?;
+    view.for_each(Scan::all(), |open: OpenRollout| {
+        controllers.push(Controller::Rollout(open.rollout))
+    })?;
     Ok(controllers)
 }
 
@@ -387,7 +438,8 @@ mod tests {
     #[test]
     fn comparison_is_spread_over_all_of_its_parts() {
         let mut parts = vec![0_usize; COMPARE_PARTS as usize];
-        (0..5000).for_each(|number| parts[part_of(&Controller::Build(BuildId(number))) as usize] += 1);
+        (0..5000)
+            .for_each(|number| parts[part_of(&Controller::Build(BuildId(number))) as usize] += 1);
         assert_eq!(parts.iter().sum::<usize>(), 5000);
         assert!(parts.iter().all(|actors| (100..=250).contains(actors)), "{parts:?}");
     }

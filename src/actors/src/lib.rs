@@ -1,5 +1,5 @@
-//! The actors of a server. They read state, let `model` decide, and propose commands. An actor keeps nothing that it could not read
-//! from state again, and must not know of HTTP.
+//! The actors of a server. They read state, let `model` decide, and propose commands. An actor
+//! keeps nothing that it could not read from state again, and must not know of HTTP.
 //!
 //! - `node`, `leader`: the root of the supervision tree, and the part that runs only on the leader
 //! - `supervision`: the reconciler loop, restarts and clocks that all actors share

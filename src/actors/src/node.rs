@@ -1,4 +1,5 @@
-//! The root of a node's tree: keeps the leader alive while this server leads; the sessions' tasks keep themselves.
+//! The root of a node's tree: keeps the leader alive while this server leads; the sessions' tasks
+//! keep themselves.
 
 use std::{
     sync::Arc,
@@ -12,7 +13,9 @@ use crate::{
     fleet::sessions::{SessionTasks, Sessions},
     leader::{Leader, LeaderMessage},
     pushes::remotes::Remotes,
-    supervision::{leader_context::LeaderArguments, lease::Lease, supervise::Failures, threads::Threads},
+    supervision::{
+        leader_context::LeaderArguments, lease::Lease, supervise::Failures, threads::Threads,
+    },
 };
 use swell_artifacts::store::ContentStore;
 use swell_model::{
@@ -71,14 +74,16 @@ impl Handle {
         self.agent_threads.handle()
     }
 
-    /// Ends when the tree does without having been told to: its root failed, and nothing here would be driven any more.
+    /// Ends when the tree does without having been told to: its root failed, and nothing here would
+    /// be driven any more.
     pub async fn failed(&mut self) {
         if let Err(error) = (&mut self.ended).await {
             tracing::error!(%error, "actor tree panicked");
         }
     }
 
-    /// Stops every actor. What was in flight is done by whoever leads next: containers and instances go on.
+    /// Stops every actor. What was in flight is done by whoever leads next: containers and
+    /// instances go on.
     pub async fn stop(self) {
         self.root.stop(Some("the server stops".to_owned()));
         if tokio::time::timeout(STOP_WITHIN, self.ended).await.is_err() {
@@ -87,17 +92,20 @@ impl Handle {
     }
 }
 
-/// Starts a node's tree on a thread of its own. An abort passes through several of its tasks, and none may wait behind requests or sessions.
+/// Starts a node's tree on a thread of its own. An abort passes through several of its tasks, and
+/// none may wait behind requests or sessions.
 ///
 /// # Errors
 /// When an actor cannot be started at all.
 pub async fn start(options: Options) -> Result<Handle, SpawnErr> {
     let failed = |error: std::io::Error| SpawnErr::StartupFailed(error.into());
-    let (threads, agent_threads) = (Threads::start("actors", 1).map_err(failed)?, Threads::for_sessions().map_err(failed)?);
+    let (threads, agent_threads) =
+        (Threads::start("actors", 1).map_err(failed)?, Threads::for_sessions().map_err(failed)?);
     let (node, content) = (options.node.clone(), Arc::clone(&options.content));
     let (sessions, tasks) = Sessions::start(node, options.server, content, &threads);
     let started = threads.run(Actor::spawn(None, NodeActor, (options, sessions.clone()))).await;
-    let (root, ended) = started.ok_or_else(|| SpawnErr::StartupFailed("the server stops".into()))??;
+    let (root, ended) =
+        started.ok_or_else(|| SpawnErr::StartupFailed("the server stops".into()))??;
     Ok(Handle { root, ended, sessions, _session_tasks: tasks, _threads: threads, agent_threads })
 }
 
@@ -135,8 +143,16 @@ impl Actor for NodeActor {
         myself: ActorRef<NodeMessage>,
         (options, sessions): Self::Arguments,
     ) -> Result<NodeState, ActorProcessingErr> {
-        let watcher = tokio::spawn(watch_leadership(options.node.clone(), sessions.lease(), myself));
-        Ok(NodeState { options, sessions, leads: None, leader: None, failures: Failures::default(), watcher })
+        let watcher =
+            tokio::spawn(watch_leadership(options.node.clone(), sessions.lease(), myself));
+        Ok(NodeState {
+            options,
+            sessions,
+            leads: None,
+            leader: None,
+            failures: Failures::default(),
+            watcher,
+        })
     }
 
     async fn handle(
@@ -172,7 +188,9 @@ impl Actor for NodeActor {
     ) -> Result<(), ActorProcessingErr> {
         let (cell, why) = match &event {
             SupervisionEvent::ActorFailed(cell, error) => (cell, error.to_string()),
-            SupervisionEvent::ActorTerminated(cell, _, why) => (cell, why.clone().unwrap_or_default()),
+            SupervisionEvent::ActorTerminated(cell, _, why) => {
+                (cell, why.clone().unwrap_or_default())
+            }
             _ => return Ok(()),
         };
         // A leader that was stopped on purpose was forgotten before.
@@ -183,16 +201,29 @@ impl Actor for NodeActor {
     }
 }
 
-/// A leader without its lease hears from nobody. Its actors end, so that this time counts toward no grace and no bake, even if the
-/// majority returns within the same term.
-async fn watch_leadership(node: Node, mut lease: watch::Receiver<Lease>, root: ActorRef<NodeMessage>) {
+/// A leader without its lease hears from nobody. Its actors end, so that this time counts toward no
+/// grace and no bake, even if the majority returns within the same term.
+async fn watch_leadership(
+    node: Node,
+    mut lease: watch::Receiver<Lease>,
+    root: ActorRef<NodeMessage>,
+) {
     let mut leadership = node.leadership();
     loop {
-        let (now, is_expired) = (*leadership.borrow_and_update(), *lease.borrow() == Lease::Expired);
-        if root.send_message(NodeMessage::Leadership(Leadership { is_leader: now.is_leader && !is_expired, ..now })).is_err() {
+        let (now, is_expired) =
+            (*leadership.borrow_and_update(), *lease.borrow() == Lease::Expired);
+        if root
+            .send_message(NodeMessage::Leadership(Leadership {
+                is_leader: now.is_leader && !is_expired,
+                ..now
+            }))
+            .is_err()
+        {
             return;
         }
-        let lease_changed = async { lease.wait_for(|lease| (*lease == Lease::Expired) != is_expired).await.is_ok() };
+        let lease_changed = async {
+            lease.wait_for(|lease| (*lease == Lease::Expired) != is_expired).await.is_ok()
+        };
         tokio::select! {
             Ok(()) = leadership.changed() => {}
             true = lease_changed => {}
@@ -234,7 +265,11 @@ impl NodeState {
 
     fn restart_later(&mut self, reason: &str, myself: ActorRef<NodeMessage>) {
         let delay = self.failures.count(Instant::now());
-        tracing::error!(reason, retry_in_ms = delay.as_millis() as u64, "leader failed, restarting it");
+        tracing::error!(
+            reason,
+            retry_in_ms = delay.as_millis() as u64,
+            "leader failed, restarting it"
+        );
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             if myself.send_message(NodeMessage::RestartLeader).is_err() {

@@ -1,5 +1,6 @@
-//! A file that takes a little space while the disk has plenty, and gives it back when the disk is full: a rollback must still write its
-//! journal and start its shims. Blocking. Must not know what the space is used for.
+//! A file that takes a little space while the disk has plenty, and gives it back when the disk is
+//! full: a rollback must still write its journal and start its shims. Blocking. Must not know what
+//! the space is used for.
 
 use std::{fs, io, path::Path};
 
@@ -13,7 +14,8 @@ const REMOVED_BELOW_BYTES: u64 = BALLAST_BYTES / 4;
 /// Well above what removing it frees, so that it is not made again at once.
 const MADE_ABOVE_BYTES: u64 = BALLAST_BYTES * 4;
 
-/// Removes the ballast of the data folder `data` if its disk is full and it `may_remove`, and makes it if there is space.
+/// Removes the ballast of the data folder `data` if its disk is full and it `may_remove`, and makes
+/// it if there is space.
 pub(super) fn adjust(data: &Path, may_remove: bool) -> io::Result<()> {
     let (path, space) = (data.join(FILE), disk_space::of(data)?);
     let bytes = fs::metadata(&path).ok().map(|metadata| metadata.len());

@@ -1,5 +1,5 @@
-//! Applies the policy to an instance: its user, its data folders, and what it sees and may do. Blocking. Must not know how the sandbox
-//! enforces that.
+//! Applies the policy to an instance: its user, its data folders, and what it sees and may do.
+//! Blocking. Must not know how the sandbox enforces that.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,14 +43,22 @@ impl Confinement {
     /// Checks the policy in `options`.
     pub fn new(options: &AgentOptions, is_isolated: bool) -> Result<Self, AgentError> {
         let real = |path: &PathBuf| real_path(path).map_err(failed("resolve", path));
-        let private = [&options.data_dir, &options.id_claims].into_iter().chain(&options.private_paths);
+        let private =
+            [&options.data_dir, &options.id_claims].into_iter().chain(&options.private_paths);
         let mut hidden = private.map(real).collect::<Result<Vec<_>, _>>()?;
         let service_data = real(&options.service_data)?;
         let mut policy = options.policy.clone();
         policy.check(&service_data, &hidden)?;
-        policy.memory_max = policy.memory_max.map(|most| most.0).into_iter().chain(memory_bytes()).min().map(ByteSize);
+        policy.memory_max = policy
+            .memory_max
+            .map(|most| most.0)
+            .into_iter()
+            .chain(memory_bytes())
+            .min()
+            .map(ByteSize);
         hidden.extend(policy.data_roots().chain([&service_data]).cloned());
-        let ids = is_isolated.then(|| IdClaims { folder: options.id_claims.clone(), range: policy.ids });
+        let ids =
+            is_isolated.then(|| IdClaims { folder: options.id_claims.clone(), range: policy.ids });
         Ok(Self { policy, service_data, hidden, ids })
     }
 
@@ -60,24 +68,43 @@ impl Confinement {
     }
 
     /// The first service of `release` that the policy refuses. Does not block.
-    pub fn refusal_of(&self, pipeline: &PipelineName, release: &DesiredRelease) -> Option<(ServiceName, Refusal)> {
+    pub fn refusal_of(
+        &self,
+        pipeline: &PipelineName,
+        release: &DesiredRelease,
+    ) -> Option<(ServiceName, Refusal)> {
         let mut services = release.services.iter();
-        services.find_map(|(name, service)| Some((name.clone(), self.admit(pipeline, name, &service.settings).err()?)))
+        services.find_map(|(name, service)| {
+            Some((name.clone(), self.admit(pipeline, name, &service.settings).err()?))
+        })
     }
 
-    fn admit(&self, pipeline: &PipelineName, name: &ServiceName, service: &Service) -> Result<(), Refusal> {
+    fn admit(
+        &self,
+        pipeline: &PipelineName,
+        name: &ServiceName,
+        service: &Service,
+    ) -> Result<(), Refusal> {
         if let Some(image) = &service.pinned {
             self.admit_image(name, service, image)?;
         }
         self.policy.admit(pipeline, name, service, &self.data_of(pipeline))
     }
 
-    fn admit_image(&self, name: &ServiceName, service: &Service, image: &Image) -> Result<(), Refusal> {
+    fn admit_image(
+        &self,
+        name: &ServiceName,
+        service: &Service,
+        image: &Image,
+    ) -> Result<(), Refusal> {
         let own = architecture(std::env::consts::ARCH);
         let (why, hint) = if self.ids.is_none() {
             ("cannot run on a target without isolation".to_owned(), "run the agent as root")
         } else if image.architecture != own {
-            (format!("is for {}, and this target is {own}", image.architecture), "import the image with another `--arch`")
+            (
+                format!("is for {}, and this target is {own}", image.architecture),
+                "import the image with another `--arch`",
+            )
         } else if image.command.is_empty() && service.command.is_empty() {
             ("has no entry point".to_owned(), "give the service a `command`")
         } else {
@@ -86,7 +113,8 @@ impl Confinement {
         Err(Refusal::new(format!("the image of service {name} {why}"), hint))
     }
 
-    /// Claims the id and makes the data folders of `instance`. The agent keeps its pipeline in `folder` and its files in `release`.
+    /// Claims the id and makes the data folders of `instance`. The agent keeps its pipeline in
+    /// `folder` and its files in `release`.
     pub fn prepare(
         &self,
         pipeline: &PipelineName,
@@ -97,15 +125,23 @@ impl Confinement {
         let service = &instance.settings.settings;
         // Again for each start: a grant may have been withdrawn since the release came.
         self.admit(pipeline, &instance.service, service)?;
-        let Some(ids) = &self.ids else { return self.make_data(pipeline, service, None).map(|_| Isolation::Bare) };
+        let Some(ids) = &self.ids else {
+            return self.make_data(pipeline, service, None).map(|_| Isolation::Bare);
+        };
         let (account, owner) = match &service.user {
             Some(name) => (Account::Named(name.clone()), named_user(name)?),
             None => {
                 let id = ids.claim(folder, !service.data.is_empty()).map_err(|error| {
-                    let reason = format!("failed to claim a user id for {pipeline} in {}: {error}", ids.folder.display());
+                    let reason = format!(
+                        "failed to claim a user id for {pipeline} in {}: {error}",
+                        ids.folder.display()
+                    );
                     Refusal::new(reason, "check that folder, and `policy.ids` in the agent's file")
                 })?;
-                (Account::Dynamic { name: format!("swell-{pipeline}"), id }, Owner { uid: id.into(), gid: id.into() })
+                (
+                    Account::Dynamic { name: format!("swell-{pipeline}"), id },
+                    Owner { uid: id.into(), gid: id.into() },
+                )
             }
         };
         let grant = self.policy.grant_of(pipeline);
@@ -117,10 +153,10 @@ impl Confinement {
             ports: instance.ports.values().copied().collect(),
             read_only: grant.read_only,
             release: Some(release),
-            image: service
-                .pinned
-                .as_ref()
-                .map(|image| ServiceImage { layers: layers.stack(&layers::names(image)), user: image.user.clone() }),
+            image: service.pinned.as_ref().map(|image| ServiceImage {
+                layers: layers.stack(&layers::names(image)),
+                user: image.user.clone(),
+            }),
             hidden: self.hidden.clone(),
             writable: self.make_data(pipeline, service, Some(owner))?,
         }))
@@ -158,13 +194,17 @@ fn named_user(name: &str) -> Result<Owner, Refusal> {
     match User::from_name(name) {
         Ok(Some(user)) => Ok(Owner { uid: user.uid, gid: user.gid }),
         Ok(None) => Err(Refusal::new(format!("this target has no user `{name}`"), hint)),
-        Err(errno) => Err(Refusal::new(format!("failed to look up the user `{name}`: {errno}"), hint)),
+        Err(errno) => {
+            Err(Refusal::new(format!("failed to look up the user `{name}`: {errno}"), hint))
+        }
     }
 }
 
 /// The absolute form of `path`, without links as far as it exists.
 fn real_path(path: &Path) -> io::Result<PathBuf> {
     let path = std::path::absolute(path)?;
-    let real = path.ancestors().find_map(|part| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?)));
+    let real = path
+        .ancestors()
+        .find_map(|part| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?)));
     Ok(real.unwrap_or(path).components().collect())
 }

@@ -5,8 +5,8 @@ use std::{path::PathBuf, sync::Arc, time::Instant};
 use tokio::sync::watch;
 
 use super::{
-    data_folder::Identity, deliver::Origin, flags::Flags, launch::HostInfo, layers::Layers, options::Timing,
-    ports_in_use::PortsInUse, reports::Reports, tasks::console::Consoles,
+    data_folder::Identity, deliver::Origin, flags::Flags, launch::HostInfo, layers::Layers,
+    options::Timing, ports_in_use::PortsInUse, reports::Reports, tasks::console::Consoles,
 };
 use swell_distribution::Distributor;
 use swell_model::task::messages::AssignedTask;

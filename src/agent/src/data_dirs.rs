@@ -1,8 +1,9 @@
-//! The folders that a service keeps across releases: found or made, and then of the service's user. Blocking. Must not know what they
-//! are for.
+//! The folders that a service keeps across releases: found or made, and then of the service's user.
+//! Blocking. Must not know what they are for.
 //!
-//! The agent is root, and whoever may write in a folder on the way is not. So the way is gone step by step with open folders, only
-//! root's links are followed, and what is there already is never taken from its owner.
+//! The agent is root, and whoever may write in a folder on the way is not. So the way is gone step
+//! by step with open folders, only root's links are followed, and what is there already is never
+//! taken from its owner.
 
 use std::{
     collections::VecDeque,
@@ -35,12 +36,12 @@ pub(super) struct Owner {
     pub gid: Gid,
 }
 
-/// Makes `folder`, which is absolute, unless it is there, and gives what it made to `user`; without one it stays the agent's.
-/// Returns its path without links.
+/// Makes `folder`, which is absolute, unless it is there, and gives what it made to `user`; without
+/// one it stays the agent's. Returns its path without links.
 ///
 /// # Errors
-/// Where the way there has a link that is not root's or the agent's; where the folder is there and belongs to somebody else; where the
-/// file system refuses.
+/// Where the way there has a link that is not root's or the agent's; where the folder is there and
+/// belongs to somebody else; where the file system refuses.
 pub(super) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf, Refusal> {
     let (found, folder) = (find_or_make(folder, user), folder.display());
     let hint = "check the folder named in the service's `data`";
@@ -49,9 +50,8 @@ pub(super) fn make_folder(folder: &Path, user: Option<Owner>) -> Result<PathBuf,
         hint: hint.to_owned(),
     };
     match found {
-        Ok(found) => {
-            std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd())).map_err(|error| failed(error.to_string()))
-        }
+        Ok(found) => std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))
+            .map_err(|error| failed(error.to_string())),
         Err(DataDirError::Taken { owner, user }) => Err(Refusal {
             reason: format!("the data folder {folder} belongs to {owner}, not to {user}"),
             hint: format!("chown it to {user}, or name another folder in the service's `data`"),
@@ -76,12 +76,14 @@ fn system<'a>(what: &'static str, name: &'a OsStr) -> impl FnOnce(Errno) -> Data
 
 /// The steps of a path; those to `/` and `.` are none.
 fn steps(path: &Path) -> Vec<OsString> {
-    let is_step = |part: &Component<'_>| matches!(part, Component::Normal(_) | Component::ParentDir);
+    let is_step =
+        |part: &Component<'_>| matches!(part, Component::Normal(_) | Component::ParentDir);
     path.components().filter(is_step).map(|part| part.as_os_str().to_owned()).collect()
 }
 
 fn root() -> Result<OwnedFd, DataDirError> {
-    open("/", OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty()).map_err(system("opening", OsStr::new("/")))
+    open("/", OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())
+        .map_err(system("opening", OsStr::new("/")))
 }
 
 fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirError> {
@@ -108,8 +110,9 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
             }
             Err(errno @ (Errno::ENOTDIR | Errno::ELOOP)) => {
                 links += 1;
-                let to =
-                    link(&at, &name)?.filter(|_| links <= LINKS_MAX).ok_or_else(|| system("opening folder", &name)(errno))?;
+                let to = link(&at, &name)?
+                    .filter(|_| links <= LINKS_MAX)
+                    .ok_or_else(|| system("opening folder", &name)(errno))?;
                 if Path::new(&to).is_absolute() {
                     at = root()?;
                 }
@@ -126,9 +129,11 @@ fn find_or_make(path: &Path, user: Option<Owner>) -> Result<OwnedFd, DataDirErro
     Err(DataDirError::Taken { owner: name_of(owner), user: name_of(user.uid.as_raw()) })
 }
 
-/// Where `name` leads, if it is a link that may be followed: it and its folder are root's or the agent's, so nobody else put it there.
+/// Where `name` leads, if it is a link that may be followed: it and its folder are root's or the
+/// agent's, so nobody else put it there.
 fn link(at: &OwnedFd, name: &OsStr) -> Result<Option<OsString>, DataDirError> {
-    let found = fstatat(at, name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(system("looking at", name))?;
+    let found =
+        fstatat(at, name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(system("looking at", name))?;
     if SFlag::from_bits_truncate(found.st_mode) & SFlag::S_IFMT != SFlag::S_IFLNK {
         return Ok(None);
     }
@@ -140,15 +145,20 @@ fn link(at: &OwnedFd, name: &OsStr) -> Result<Option<OsString>, DataDirError> {
     }
 }
 
-/// Makes `name` in `at` for `user`: under another name first, so that what a crash leaves is never found half given away. It may be
-/// there after all.
+/// Makes `name` in `at` for `user`: under another name first, so that what a crash leaves is never
+/// found half given away. It may be there after all.
 fn make_for(at: &OwnedFd, name: &OsStr, user: Owner) -> Result<(), DataDirError> {
     static COUNT: AtomicU64 = AtomicU64::new(0);
-    let beside = OsString::from(format!(".swell-{}-{}.new", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed)));
+    let beside = OsString::from(format!(
+        ".swell-{}-{}.new",
+        std::process::id(),
+        COUNT.fetch_add(1, Ordering::Relaxed)
+    ));
     let failed = || system("making", name);
     mkdirat(at, beside.as_os_str(), Mode::S_IRWXU).map_err(failed())?;
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let given = openat(at, beside.as_os_str(), flags, Mode::empty()).and_then(|made| give(made.as_fd(), user));
+    let given = openat(at, beside.as_os_str(), flags, Mode::empty())
+        .and_then(|made| give(made.as_fd(), user));
     let named = given.and_then(|()| renameat(at, beside.as_os_str(), at, name));
     if named.is_err()
         && let Err(errno) = unlinkat(at, beside.as_os_str(), UnlinkatFlags::RemoveDir)
@@ -161,11 +171,18 @@ fn make_for(at: &OwnedFd, name: &OsStr, user: Owner) -> Result<(), DataDirError>
     }
 }
 
-/// Gives away a folder that was just made. Whoever may write around it could have put another in its place meanwhile: what is not the
-/// agent's own and empty is refused.
+/// Gives away a folder that was just made. Whoever may write around it could have put another in
+/// its place meanwhile: what is not the agent's own and empty is refused.
 fn give(made: impl AsFd + Copy, user: Owner) -> nix::Result<()> {
-    let mut folder = Dir::openat(made, ".", OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
-    let is_empty = folder.iter().all(|entry| entry.is_ok_and(|entry| matches!(entry.file_name().to_bytes(), b"." | b"..")));
+    let mut folder = Dir::openat(
+        made,
+        ".",
+        OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC,
+        Mode::empty(),
+    )?;
+    let is_empty = folder
+        .iter()
+        .all(|entry| entry.is_ok_and(|entry| matches!(entry.file_name().to_bytes(), b"." | b"..")));
     if !is_empty || fstat(made)?.st_uid != geteuid().as_raw() {
         return Err(Errno::EPERM);
     }
@@ -195,7 +212,10 @@ mod tests {
         if geteuid().is_root() {
             return User::from_name("nobody").unwrap().unwrap().uid.as_raw();
         }
-        assert!(std::env::var_os("CI").is_none(), "these tests need root, and in CI nothing is skipped");
+        assert!(
+            std::env::var_os("CI").is_none(),
+            "these tests need root, and in CI nothing is skipped"
+        );
         eprintln!("SKIPPED: giving folders away needs root");
         0
     }
@@ -219,7 +239,10 @@ mod tests {
         fs::create_dir(root.path().join("large")).unwrap();
         symlink("large/../large", root.path().join("link")).unwrap();
         let folder = root.path().join("link/of/shop");
-        assert_eq!(make_folder(&folder, Some(user(nobody))).unwrap(), root.path().canonicalize().unwrap().join("large/of/shop"));
+        assert_eq!(
+            make_folder(&folder, Some(user(nobody))).unwrap(),
+            root.path().canonicalize().unwrap().join("large/of/shop")
+        );
         let made = fs::metadata(root.path().join("large/of/shop")).unwrap();
         assert_eq!((made.uid(), made.permissions().mode() & 0o777), (nobody, 0o750));
         assert_eq!(owner(&root.path().join("large/of")), 0);
@@ -243,8 +266,14 @@ mod tests {
         let folder = root.path().join("etc");
         fs::create_dir(&folder).unwrap();
         let refusal = make_folder(&folder, Some(user(nobody))).unwrap_err();
-        assert_eq!(refusal.reason, format!("the data folder {} belongs to root, not to nobody", folder.display()));
-        assert_eq!(refusal.hint, "chown it to nobody, or name another folder in the service's `data`");
+        assert_eq!(
+            refusal.reason,
+            format!("the data folder {} belongs to root, not to nobody", folder.display())
+        );
+        assert_eq!(
+            refusal.hint,
+            "chown it to nobody, or name another folder in the service's `data`"
+        );
         assert_eq!(owner(&folder), 0);
         fs::write(root.path().join("file"), "").unwrap();
         let refusal = make_folder(&root.path().join("file/x"), Some(user(nobody))).unwrap_err();
@@ -266,7 +295,10 @@ mod tests {
             symlink(&victim, &link).unwrap();
             std::os::unix::fs::lchown(&link, Some(nobody), Some(nobody)).unwrap();
             let refusal = make_folder(&folder, Some(user(nobody))).unwrap_err();
-            assert!(refusal.reason.contains("`data` on the way there is a link of nobody"), "{refusal}");
+            assert!(
+                refusal.reason.contains("`data` on the way there is a link of nobody"),
+                "{refusal}"
+            );
             // Root's own link, moved to where somebody else may write, is no better.
             fs::remove_file(&link).unwrap();
             symlink(&victim, &link).unwrap();

@@ -1,5 +1,5 @@
-//! The agent's data folder: its lock, who the agent is, and what the target should run as it was sent last. Blocking. Must not know what
-//! pipelines keep in it.
+//! The agent's data folder: its lock, who the agent is, and what the target should run as it was
+//! sent last. Blocking. Must not know what pipelines keep in it.
 
 use std::{
     collections::BTreeSet,
@@ -33,7 +33,8 @@ use swell_system::{
 /// What the agent's own files begin with.
 pub(super) const MAGIC: &Magic = b"SWELLAG1";
 
-/// The folder with an empty file for each pipeline that has left, until state has the report that says so.
+/// The folder with an empty file for each pipeline that has left, until state has the report that
+/// says so.
 pub(super) const STOPPED: &str = "stopped";
 
 /// Who an agent is to its servers.
@@ -41,8 +42,9 @@ pub(super) const STOPPED: &str = "stopped";
 pub(super) struct Identity {
     /// Stays as long as the data folder.
     pub id: AgentId,
-    /// Orders the agent's starts: when it started in milliseconds since 1970, or one more than the last where the clock says no more.
-    /// A machine that was put back to an older snapshot has forgotten its last starts, and begins after them all the same.
+    /// Orders the agent's starts: when it started in milliseconds since 1970, or one more than the
+    /// last where the clock says no more. A machine that was put back to an older snapshot has
+    /// forgotten its last starts, and begins after them all the same.
     pub incarnation: u64,
 }
 
@@ -65,11 +67,19 @@ impl DataFolder {
             make_open_folder(&folder).map_err(failed("create", &folder))?;
         }
         let file = path.join("lock");
-        let opened = OpenOptions::new().create(true).append(true).mode(0o600).open(&file).map_err(failed("open", &file))?;
-        let lock = Flock::lock(opened, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| match errno {
-            Errno::EWOULDBLOCK => AgentError::Locked(path.clone()),
-            errno => failed("lock", &file)(errno.into()).into(),
-        })?;
+        let opened = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&file)
+            .map_err(failed("open", &file))?;
+        let lock =
+            Flock::lock(opened, FlockArg::LockExclusiveNonblock).map_err(
+                |(_, errno)| match errno {
+                    Errno::EWOULDBLOCK => AgentError::Locked(path.clone()),
+                    errno => failed("lock", &file)(errno.into()).into(),
+                },
+            )?;
         Ok(Self { path, _lock: lock })
     }
 
@@ -78,8 +88,9 @@ impl DataFolder {
         Digest::of(self.path.as_os_str().as_bytes()).short()
     }
 
-    /// Begins another incarnation, which is on disk when this returns. An identity that cannot be read or written is replaced by a new
-    /// one: the number of an incarnation is never used twice with one id.
+    /// Begins another incarnation, which is on disk when this returns. An identity that cannot be
+    /// read or written is replaced by a new one: the number of an incarnation is never used twice
+    /// with one id.
     ///
     /// # Errors
     /// When the system has no random bytes.
@@ -95,7 +106,8 @@ impl DataFolder {
         };
         match checksummed_file::save(&path, MAGIC, &identity) {
             Ok(()) => Ok(identity),
-            // A full disk must not keep an agent away; servers take it for another one until it can be saved.
+            // A full disk must not keep an agent away; servers take it for another one until it can
+            // be saved.
             Err(error) => {
                 tracing::warn!(%error, "failed to save the agent's identity, using one for this run alone");
                 new_identity()
@@ -103,7 +115,8 @@ impl DataFolder {
         }
     }
 
-    /// What the target should run, as it was sent last; `None` when nothing was, or when that is damaged.
+    /// What the target should run, as it was sent last; `None` when nothing was, or when that is
+    /// damaged.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -125,7 +138,9 @@ impl DataFolder {
     pub fn pipelines(&self) -> Result<BTreeSet<PipelineName>, AgentError> {
         let mut pipelines = BTreeSet::new();
         for folder in ["pipelines", STOPPED] {
-            pipelines.extend(names_in(&self.path.join(folder))?.iter().filter_map(|name| name.parse().ok()));
+            pipelines.extend(
+                names_in(&self.path.join(folder))?.iter().filter_map(|name| name.parse().ok()),
+            );
         }
         Ok(pipelines)
     }
@@ -187,7 +202,8 @@ mod tests {
         begin(root.path());
         let identity = root.path().join("incarnation");
         let snapshot = fs::read(&identity).unwrap();
-        let forgotten = [begin(root.path()), begin(root.path())].map(|identity| identity.incarnation);
+        let forgotten =
+            [begin(root.path()), begin(root.path())].map(|identity| identity.incarnation);
         fs::write(&identity, snapshot).unwrap();
         // The starts of a machine are further apart than these.
         while unix_ms() <= forgotten[1] {

@@ -1,14 +1,17 @@
-//! The rules of converging: what is desired, recorded and observed gives the next step, and how far things have come. Pure: no clock, no
-//! I/O. Must not know how steps are taken.
+//! The rules of converging: what is desired, recorded and observed gives the next step, and how far
+//! things have come. Pure: no clock, no I/O. Must not know how steps are taken.
 //!
-//! One step at a time: whoever takes it asks again afterwards. The order in which the rules stand is their priority.
+//! One step at a time: whoever takes it asks again afterwards. The order in which the rules stand
+//! is their priority.
 //!
-//! A release starts as a whole. Its services that start beside come first, then, when all of those are proven, those that start in
-//! place; when every service is proven one switch makes the new instances current and the others leave. Should a new instance fail
-//! before that, those that started beside leave again and what was current stays.
+//! A release starts as a whole. Its services that start beside come first, then, when all of those
+//! are proven, those that start in place; when every service is proven one switch makes the new
+//! instances current and the others leave. Should a new instance fail before that, those that
+//! started beside leave again and what was current stays.
 //!
-//! The switch keeps the old instances warm that the release names as running beside it. When their release is desired again they count
-//! as its new instances, except that they are proven already, take traffic at once, and stay when a sibling fails.
+//! The switch keeps the old instances warm that the release names as running beside it. When their
+//! release is desired again they count as its new instances, except that they are proven already,
+//! take traffic at once, and stay when a sibling fails.
 //!
 //! - `view`: what a decision depends on
 //! - `step`: what it may be
@@ -48,7 +51,8 @@ use swell_model::{
     rollout::assignment::{DesiredRelease, DesiredService},
 };
 
-/// So often in a row a step must have failed until that is reported, and others no longer count on the end of its instance.
+/// So often in a row a step must have failed until that is reported, and others no longer count on
+/// the end of its instance.
 pub(super) const STUCK_AFTER_FAILED_STEPS: u32 = 3;
 
 /// Decides what to do next.
@@ -58,9 +62,12 @@ pub(super) fn next(view: &View<'_>) -> Next {
         .or_else(|| match view.desired {
             Desired::Unknown => None,
             Desired::Nothing => {
-                let is_over =
-                    view.journal.instances.is_empty() && (view.journal.active.is_some() || view.journal.attempt.is_some());
-                view.staying().next().map(|instance| Step::Leave(instance.id)).or(is_over.then_some(Step::Retire))
+                let is_over = view.journal.instances.is_empty()
+                    && (view.journal.active.is_some() || view.journal.attempt.is_some());
+                view.staying()
+                    .next()
+                    .map(|instance| Step::Leave(instance.id))
+                    .or(is_over.then_some(Step::Retire))
             }
             Desired::Release(release) => converge(view, release, &mut alarm),
         })
@@ -69,15 +76,18 @@ pub(super) fn next(view: &View<'_>) -> Next {
     step.map_or(Next::Wait(alarm.at), Next::Do)
 }
 
-/// Whether `step` may have the last space of a full disk: it leads back to a release that has served here, or to none. A new release, or one
-/// that is started again, may be what fills the disk.
+/// Whether `step` may have the last space of a full disk: it leads back to a release that has
+/// served here, or to none. A new release, or one that is started again, may be what fills the
+/// disk.
 pub(super) fn may_use_ballast(view: &View<'_>, step: &Step) -> bool {
     let has_served = |release: &DesiredRelease| view.journal.activated.contains(&release.artifact);
     !matches!(step, Step::Restart(_)) && view.desired.release().is_none_or(has_served)
 }
 
 fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Option<Step> {
-    let is_desired = |instance: &Instance| instance.is_of(release) && release.services.contains_key(&instance.service);
+    let is_desired = |instance: &Instance| {
+        instance.is_of(release) && release.services.contains_key(&instance.service)
+    };
     if let Some(instance) = view.leaving().find(|instance| returns(view, instance)) {
         return Some(Step::Return(instance.id));
     }
@@ -85,13 +95,22 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         return Some(step);
     }
     // Of a release that is desired no more. In place the next one takes its place.
-    let stale = |instance: &&Instance| instance.role == Role::New && !is_desired(instance) && starts_beside(&instance.settings);
+    let stale = |instance: &&Instance| {
+        instance.role == Role::New && !is_desired(instance) && starts_beside(&instance.settings)
+    };
     if let Some(instance) = view.staying().find(stale) {
         return Some(Step::Leave(instance.id));
     }
-    for instance in view.staying().filter(|instance| instance.role == Role::New && is_desired(instance)) {
+    for instance in
+        view.staying().filter(|instance| instance.role == Role::New && is_desired(instance))
+    {
         if let Some(fault) = fault(view, instance, alarm) {
-            if view.journal.attempt.as_ref().is_none_or(|attempt| !attempt.reported_runs.contains(&instance.run)) {
+            if view
+                .journal
+                .attempt
+                .as_ref()
+                .is_none_or(|attempt| !attempt.reported_runs.contains(&instance.run))
+            {
                 return Some(Step::Fail { id: instance.id, fault });
             }
             // In place or taken back, and reported already: stopped, so that it is started again.
@@ -104,30 +123,44 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     if view.lacks_secrets && !view.is_refused && !view.fetching && alarm.is_due(view.hold_until) {
         return Some(Step::Fetch);
     }
-    let candidate = |service: &ServiceName| view.staying().find(|instance| instance.service == *service && is_desired(instance));
-    let mut ready = |service: &ServiceName| candidate(service).is_some_and(|instance| is_ready(view, instance, alarm));
-    let ready: BTreeSet<&ServiceName> = release.services.keys().filter(|service| ready(service)).collect();
+    let candidate = |service: &ServiceName| {
+        view.staying().find(|instance| instance.service == *service && is_desired(instance))
+    };
+    let mut ready = |service: &ServiceName| {
+        candidate(service).is_some_and(|instance| is_ready(view, instance, alarm))
+    };
+    let ready: BTreeSet<&ServiceName> =
+        release.services.keys().filter(|service| ready(service)).collect();
     let is_complete = !release.services.is_empty() || view.has_files(release);
     if ready.len() == release.services.len() && is_complete {
         // The secrets may show that an instance which was taken back is outdated.
-        if view.lacks_secrets && !view.is_refused && view.staying().any(|instance| instance.is_kept() && is_desired(instance)) {
+        if view.lacks_secrets
+            && !view.is_refused
+            && view.staying().any(|instance| instance.is_kept() && is_desired(instance))
+        {
             return None;
         }
-        let is_switched = view.assigned().all(|instance| instance.role == Role::Current && is_desired(instance));
-        let is_recorded = view
-            .journal
-            .active
-            .as_ref()
-            .is_some_and(|active| active.is_of(release) && active.services.iter().eq(release.services.keys()));
+        let is_switched =
+            view.assigned().all(|instance| instance.role == Role::Current && is_desired(instance));
+        let is_recorded = view.journal.active.as_ref().is_some_and(|active| {
+            active.is_of(release) && active.services.iter().eq(release.services.keys())
+        });
         return (!is_switched || !is_recorded).then_some(Step::Switch);
     }
     let missing = || release.services.iter().filter(|(service, _)| candidate(service).is_none());
-    let beside_is_ready = release.services.iter().all(|(service, settings)| !starts_beside(settings) || ready.contains(service));
+    let beside_is_ready = release
+        .services
+        .iter()
+        .all(|(service, settings)| !starts_beside(settings) || ready.contains(service));
     // A failure in place sends those away that started beside, after they were proven.
-    let has_failed_in_place = view.journal.attempt.as_ref().is_some_and(|attempt| attempt.failed && attempt.is_of(release))
-        && view
-            .staying()
-            .any(|instance| instance.role == Role::New && is_desired(instance) && !starts_beside(&instance.settings));
+    let has_failed_in_place = view
+        .journal
+        .attempt
+        .as_ref()
+        .is_some_and(|attempt| attempt.failed && attempt.is_of(release))
+        && view.staying().any(|instance| {
+            instance.role == Role::New && is_desired(instance) && !starts_beside(&instance.settings)
+        });
     if (beside_is_ready || has_failed_in_place)
         && let Some(start) = start_in_place(view, release)
     {
@@ -144,18 +177,23 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
         return (!view.fetching).then_some(Step::Fetch);
     }
     for (service, settings) in missing().filter(|(_, settings)| starts_beside(settings)) {
-        if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service)) {
+        if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service))
+        {
             return Some(Step::Leave(old.id));
         }
         let must_wait = view.leaving().any(|instance| is_in_the_way(instance, release, service));
         match free_ports(view, service, settings) {
-            Ok(Some(ports)) if !must_wait => return Some(Step::Start { service: service.clone(), ports }),
+            Ok(Some(ports)) if !must_wait => {
+                return Some(Step::Start { service: service.clone(), ports });
+            }
             // Those that leave have the ports, or one that is warm.
             Ok(ports) => {
                 if let Some(leave) = give_way(view, service).filter(|_| ports.is_none()) {
                     return Some(leave);
                 }
-                let waits_for = |instance: &Instance| instance.service == *service || is_in_the_way(instance, release, service);
+                let waits_for = |instance: &Instance| {
+                    instance.service == *service || is_in_the_way(instance, release, service)
+                };
                 if let Some(blocked) = blocked(view, service, waits_for) {
                     return Some(blocked);
                 }
@@ -163,11 +201,16 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
             Err(port) => return Some(Step::NoPort { service: service.clone(), port }),
         }
     }
-    for (service, settings) in missing().filter(|(_, settings)| !starts_beside(settings) && beside_is_ready) {
-        if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service)) {
+    for (service, settings) in
+        missing().filter(|(_, settings)| !starts_beside(settings) && beside_is_ready)
+    {
+        if let Some(old) = view.staying().find(|instance| is_in_the_way(instance, release, service))
+        {
             return Some(Step::Leave(old.id));
         }
-        if let Some(blocked) = blocked(view, service, |instance| is_in_the_way(instance, release, service)) {
+        if let Some(blocked) =
+            blocked(view, service, |instance| is_in_the_way(instance, release, service))
+        {
             return Some(blocked);
         }
         if let Err(port) = free_ports(view, service, settings) {
@@ -177,14 +220,20 @@ fn converge(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Opt
     None
 }
 
-/// Starts a service in place that has nothing in its way. No failure holds that back, since nothing serves in its place. It happens once:
-/// the instance stays when it fails, and `restarts` paces it.
+/// Starts a service in place that has nothing in its way. No failure holds that back, since nothing
+/// serves in its place. It happens once: the instance stays when it fails, and `restarts` paces it.
 fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
     if view.is_refused || view.lacks_secrets || !view.has_files(release) {
         return None;
     }
     release.services.iter().find_map(|(service, settings)| {
-        if starts_beside(settings) || view.journal.instances.iter().any(|instance| is_in_the_way(instance, release, service)) {
+        if starts_beside(settings)
+            || view
+                .journal
+                .instances
+                .iter()
+                .any(|instance| is_in_the_way(instance, release, service))
+        {
             return None;
         }
         let ports = free_ports(view, service, settings).ok().flatten()?;
@@ -192,12 +241,17 @@ fn start_in_place(view: &View<'_>, release: &DesiredRelease) -> Option<Step> {
     })
 }
 
-/// Whether `instance` must be gone before `service` of `release` starts. In place that is each of the service, and each of another release that
-/// has one of its fixed ports. Beside it is only the latter, and only if it started in place under another name: others may share the port.
+/// Whether `instance` must be gone before `service` of `release` starts. In place that is each of
+/// the service, and each of another release that has one of its fixed ports. Beside it is only the
+/// latter, and only if it started in place under another name: others may share the port.
 fn is_in_the_way(instance: &Instance, release: &DesiredRelease, service: &ServiceName) -> bool {
     let Some(settings) = release.services.get(service) else { return false };
-    let has_fixed_port = settings.ports.values().any(|numbers| instance.ports.values().any(|port| numbers[..] == [*port]));
-    let (is_same_service, keeps_port) = (instance.service == *service, has_fixed_port && !instance.is_of(release));
+    let has_fixed_port = settings
+        .ports
+        .values()
+        .any(|numbers| instance.ports.values().any(|port| numbers[..] == [*port]));
+    let (is_same_service, keeps_port) =
+        (instance.service == *service, has_fixed_port && !instance.is_of(release));
     if starts_beside(settings) {
         keeps_port && !is_same_service && !starts_beside(&instance.settings)
     } else {
@@ -205,15 +259,22 @@ fn is_in_the_way(instance: &Instance, release: &DesiredRelease, service: &Servic
     }
 }
 
-/// Says that the service waits for instances none of which could be cleared away. Otherwise it need not wait for long.
-fn blocked(view: &View<'_>, service: &ServiceName, waits_for: impl Fn(&Instance) -> bool) -> Option<Step> {
+/// Says that the service waits for instances none of which could be cleared away. Otherwise it need
+/// not wait for long.
+fn blocked(
+    view: &View<'_>,
+    service: &ServiceName,
+    waits_for: impl Fn(&Instance) -> bool,
+) -> Option<Step> {
     let mut leaving = view.leaving().filter(|instance| waits_for(instance));
     let by = leaving.clone().next()?.id;
-    let is_blocked = leaving.all(|instance| view.observed(instance).failed_steps >= STUCK_AFTER_FAILED_STEPS);
+    let is_blocked =
+        leaving.all(|instance| view.observed(instance).failed_steps >= STUCK_AFTER_FAILED_STEPS);
     is_blocked.then(|| Step::Blocked { service: service.clone(), by })
 }
 
-/// A free number for each port; `None` while instances of the service have all of one. See [`free_port`].
+/// A free number for each port; `None` while instances of the service have all of one. See
+/// [`free_port`].
 ///
 /// # Errors
 /// The port that has no number at all on this target.
@@ -226,8 +287,10 @@ fn free_ports(
     taken.extend(view.journal.instances.iter().flat_map(|instance| instance.ports.values()));
     let mut ports = BTreeMap::new();
     for (port, numbers) in &settings.ports {
-        let instances = view.journal.instances.iter().filter(|instance| instance.service == *service);
-        let own: BTreeSet<u16> = instances.filter_map(|instance| instance.ports.get(port)).copied().collect();
+        let instances =
+            view.journal.instances.iter().filter(|instance| instance.service == *service);
+        let own: BTreeSet<u16> =
+            instances.filter_map(|instance| instance.ports.get(port)).copied().collect();
         let free = match numbers[..] {
             [] => return Err(port.clone()),
             // A fixed port: a program that starts beside itself shares it.
@@ -250,7 +313,8 @@ fn restarts(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
             Process::Up { .. } => false,
         }
     };
-    let unconfirmed = view.leaving().filter(|instance| must_run(view, instance) && !returns(view, instance));
+    let unconfirmed =
+        view.leaving().filter(|instance| must_run(view, instance) && !returns(view, instance));
     view.staying().chain(unconfirmed).find(due).map(|instance| Step::Restart(instance.id))
 }
 
@@ -268,16 +332,19 @@ fn removals(view: &View<'_>) -> Option<Step> {
     view.on_disk.iter().find(|digest| !is_needed(digest)).map(|digest| Step::Remove(*digest))
 }
 
-/// So often in a row an instance may be killed until that counts as its own fault: a program may have itself killed, by its watchdog, say.
+/// So often in a row an instance may be killed until that counts as its own fault: a program may
+/// have itself killed, by its watchdog, say.
 const KILLS_EXCUSED: u32 = 3;
 
-/// Whether the end of a process, which nobody asked for, tells against its release. `was_killed`: somebody else killed it, or its shim.
-/// `deaths`: how often in a row it ended before it was stable, this time included.
+/// Whether the end of a process, which nobody asked for, tells against its release. `was_killed`:
+/// somebody else killed it, or its shim. `deaths`: how often in a row it ended before it was
+/// stable, this time included.
 pub(super) fn is_own_fault(was_killed: bool, deaths: u32) -> bool {
     !was_killed || deaths > KILLS_EXCUSED
 }
 
-/// Deaths in a row after a process that lived for `lived_ms` ended, and when the instance may start again.
+/// Deaths in a row after a process that lived for `lived_ms` ended, and when the instance may start
+/// again.
 pub(super) fn after_end(deaths: u32, lived_ms: u64, now: u64, timing: &Timing) -> (u32, u64) {
     let deaths = if lived_ms >= timing.stable_after.0 { 1 } else { deaths.saturating_add(1) };
     (deaths, now.saturating_add(backoff_ms(deaths, timing.restart_first, timing.restart_most)))

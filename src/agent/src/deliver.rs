@@ -1,5 +1,5 @@
-//! Brings a release to the disk: obtains its archive and unpacks it. Must not know where the archive comes from, nor what happens with the
-//! release afterwards.
+//! Brings a release to the disk: obtains its archive and unpacks it. Must not know where the
+//! archive comes from, nor what happens with the release afterwards.
 
 use std::{
     fs::{self, File},
@@ -14,7 +14,10 @@ use tokio_util::sync::CancellationToken;
 use super::layers::{self, Layers};
 use swell_artifacts::unpack::{Limits, UnpackError, unpack};
 use swell_distribution::{Distributor, FetchError, Obtained, SourceError};
-use swell_model::{digest::Digest, distribution::ArtifactRef, ids::PipelineName, rollout::assignment::DesiredRelease};
+use swell_model::{
+    digest::Digest, distribution::ArtifactRef, ids::PipelineName,
+    rollout::assignment::DesiredRelease,
+};
 use swell_system::error_chain::chain;
 
 /// How long an upload of output may take.
@@ -44,8 +47,10 @@ impl DeliverError {
     }
 }
 
-pub(super) const UNREACHABLE: &str = "see whether this target reaches the servers; it tries again by itself";
-const DAMAGED: &str = "build the commit again, which stores its artifact once more; see the servers' disks";
+pub(super) const UNREACHABLE: &str =
+    "see whether this target reaches the servers; it tries again by itself";
+const DAMAGED: &str =
+    "build the commit again, which stores its artifact once more; see the servers' disks";
 const DISK_FULL: &str = "free some space on this target, or give it a larger disk";
 const DISK_BROKEN: &str = "check the disk of this target";
 
@@ -54,7 +59,8 @@ pub(super) fn release_dir(data_dir: &Path, pipeline: &PipelineName, artifact: Di
     data_dir.join("pipelines").join(pipeline.as_str()).join("releases").join(artifact.hex())
 }
 
-/// Fetches and unpacks what this target lacks of `release`: the layers of its images, and its artifact into `folder`. `stop` ends the fetching.
+/// Fetches and unpacks what this target lacks of `release`: the layers of its images, and its
+/// artifact into `folder`. `stop` ends the fetching.
 pub(super) async fn deliver(
     distributor: &Distributor,
     layers: &Layers,
@@ -63,10 +69,18 @@ pub(super) async fn deliver(
     stop: &CancellationToken,
 ) -> Result<(), DeliverError> {
     for image in release.images() {
-        for (index, _) in layers::names(image).iter().enumerate().filter(|(_, name)| !layers.has(name)) {
-            let (obtained, layers, image) =
-                (obtain(distributor, (&image.layers[index]).into(), stop).await?, layers.clone(), image.clone());
-            run_blocking(move || layers.unpack(&image, index, obtained.path()).map_err(|error| not_unpacked(&error))).await?;
+        for (index, _) in
+            layers::names(image).iter().enumerate().filter(|(_, name)| !layers.has(name))
+        {
+            let (obtained, layers, image) = (
+                obtain(distributor, (&image.layers[index]).into(), stop).await?,
+                layers.clone(),
+                image.clone(),
+            );
+            run_blocking(move || {
+                layers.unpack(&image, index, obtained.path()).map_err(|error| not_unpacked(&error))
+            })
+            .await?;
         }
     }
     if folder.is_dir() {
@@ -77,18 +91,27 @@ pub(super) async fn deliver(
     run_blocking(move || lay_out(&obtained, &folder)).await
 }
 
-async fn obtain(distributor: &Distributor, artifact: ArtifactRef, stop: &CancellationToken) -> Result<Obtained, DeliverError> {
+async fn obtain(
+    distributor: &Distributor,
+    artifact: ArtifactRef,
+    stop: &CancellationToken,
+) -> Result<Obtained, DeliverError> {
     let obtained = stop.run_until_cancelled(distributor.obtain(artifact)).await;
-    obtained.ok_or_else(|| DeliverError::new("another release is desired now", "", true))?.map_err(|error| not_fetched(&error))
+    obtained
+        .ok_or_else(|| DeliverError::new("another release is desired now", "", true))?
+        .map_err(|error| not_fetched(&error))
 }
 
-async fn run_blocking(work: impl FnOnce() -> Result<(), DeliverError> + Send + 'static) -> Result<(), DeliverError> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| Err(not_fetched(&FetchError::Stopping)))
+async fn run_blocking(
+    work: impl FnOnce() -> Result<(), DeliverError> + Send + 'static,
+) -> Result<(), DeliverError> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .unwrap_or_else(|_| Err(not_fetched(&FetchError::Stopping)))
 }
 
 fn not_unpacked(error: &io::Error) -> DeliverError {
-    let otherwise =
-        "make the image again and import it; the agent's data folder must be on a file system that can hold an overlay";
+    let otherwise = "make the image again and import it; the agent's data folder must be on a file system that can hold an overlay";
     let hint = if error.kind() == io::ErrorKind::StorageFull { DISK_FULL } else { otherwise };
     DeliverError::new(format!("failed to unpack a layer of the image: {error}"), hint, false)
 }
@@ -97,7 +120,9 @@ fn not_fetched(error: &FetchError) -> DeliverError {
     let (hint, retryable) = match error {
         // A server whose copy is lost or damaged may get a good one from the others.
         FetchError::Source {
-            source: SourceError::WrongBytes | SourceError::Status(StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE),
+            source:
+                SourceError::WrongBytes
+                | SourceError::Status(StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE),
             ..
         } => (DAMAGED, true),
         FetchError::Source { .. } => (UNREACHABLE, true),
@@ -111,7 +136,10 @@ fn not_fetched(error: &FetchError) -> DeliverError {
 
 /// Unpacks the archive. Blocking.
 fn lay_out(archive: &Obtained, folder: &Path) -> Result<(), DeliverError> {
-    let opened = folder.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::open(archive.path()));
+    let opened = folder
+        .parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| File::open(archive.path()));
     let file = opened.map_err(|error| DeliverError::new(error.to_string(), DISK_BROKEN, false))?;
     match unpack(file, folder, &Limits::of(&archive.manifest)) {
         // By an attempt that was interrupted just afterwards.
@@ -134,9 +162,16 @@ pub(super) async fn upload(origin: &Origin, bytes: Vec<u8>) -> Option<Digest> {
     let digest = Digest::of(&bytes);
     for server in &origin.servers {
         let request = origin.client.post(format!("{server}/v1/blobs")).body(bytes.clone());
-        match request.header("content-type", "application/octet-stream").timeout(REQUEST_TIMEOUT).send().await {
+        match request
+            .header("content-type", "application/octet-stream")
+            .timeout(REQUEST_TIMEOUT)
+            .send()
+            .await
+        {
             Ok(response) if response.status().is_success() => return Some(digest),
-            Ok(response) => tracing::debug!(%server, status = %response.status(), "server refused output"),
+            Ok(response) => {
+                tracing::debug!(%server, status = %response.status(), "server refused output")
+            }
             Err(error) => tracing::debug!(%server, %error, "failed to send output"),
         }
     }

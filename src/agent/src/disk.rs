@@ -7,7 +7,9 @@ use swell_sandbox::runtime;
 use swell_system::files::failed;
 
 /// Runs `work` where blocking is allowed.
-pub(super) async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, StepError>
+pub(super) async fn blocking<T, E>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, StepError>
 where
     T: Send + 'static,
     E: Send + 'static,

@@ -1,5 +1,6 @@
-//! An agent that drains its own target. It asks the servers, and then converges on what they desire as always: only they know when no gateway
-//! sends requests any more. Must not know how instances stop.
+//! An agent that drains its own target. It asks the servers, and then converges on what they desire
+//! as always: only they know when no gateway sends requests any more. Must not know how instances
+//! stop.
 
 use std::time::Duration;
 
@@ -17,25 +18,42 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Ends when nothing is left of any pipeline and the servers know it.
 pub(super) async fn drain(context: &Context) -> Result<(), AgentError> {
-    let asked = timeout(ASKED_WITHIN, ask(context)).await.unwrap_or_else(|_| Err("no server let this agent in".to_owned()));
+    let asked = timeout(ASKED_WITHIN, ask(context))
+        .await
+        .unwrap_or_else(|_| Err("no server let this agent in".to_owned()));
     asked.map_err(AgentError::Drain)?;
     tracing::info!("target left its environments, stopping instances");
     let folder = context.data_dir.join("pipelines");
     let stopped = async {
-        while !(names_in(&folder).is_ok_and(|left| left.is_empty()) && context.reports.are_stopped()) {
+        while !(names_in(&folder).is_ok_and(|left| left.is_empty())
+            && context.reports.are_stopped())
+        {
             sleep(POLL_INTERVAL).await;
         }
     };
-    timeout(STOPPED_WITHIN, stopped).await.map_err(|_| AgentError::Drain("instances did not stop within an hour".to_owned()))?;
-    tracing::info!(hint = "`swell fleet rm` removes it, `swell fleet uncordon` brings it back", "target drained");
+    timeout(STOPPED_WITHIN, stopped)
+        .await
+        .map_err(|_| AgentError::Drain("instances did not stop within an hour".to_owned()))?;
+    tracing::info!(
+        hint = "`swell fleet rm` removes it, `swell fleet uncordon` brings it back",
+        "target drained"
+    );
     Ok(())
 }
 
 /// Asks the server of the session, once there is one: only then is the target sure to exist.
 async fn ask(context: &Context) -> Result<(), String> {
     let mut servers = context.server.subscribe();
-    let server = servers.wait_for(Option::is_some).await.map_err(|error| error.to_string())?.clone().unwrap_or_default();
-    let request = context.servers.http().post(format!("{server}/v1/targets/{}/drain", context.host.info.name));
+    let server = servers
+        .wait_for(Option::is_some)
+        .await
+        .map_err(|error| error.to_string())?
+        .clone()
+        .unwrap_or_default();
+    let request = context
+        .servers
+        .http()
+        .post(format!("{server}/v1/targets/{}/drain", context.host.info.name));
     let answer = request.send().await.and_then(reqwest::Response::error_for_status);
     answer.map(drop).map_err(|error| error.to_string())
 }

@@ -1,4 +1,5 @@
-//! Steps that fail: when they are taken again, and what is reported of those that keep failing. Must not know what a step does.
+//! Steps that fail: when they are taken again, and what is reported of those that keep failing.
+//! Must not know what a step does.
 
 use super::{
     decide::{Observed, STUCK_AFTER_FAILED_STEPS},
@@ -11,7 +12,8 @@ use swell_model::fleet::observation::TargetFailure;
 use swell_system::error_chain::chain;
 
 impl Pipeline {
-    /// Counts a failed step against the instance that alone is to blame, or else against the pipeline.
+    /// Counts a failed step against the instance that alone is to blame, or else against the
+    /// pipeline.
     pub(super) fn on_failed_step(&mut self, error: &StepError, of_one: Option<u64>) {
         self.log_failed_step(error);
         self.last_step_error = chain(error);
@@ -21,7 +23,8 @@ impl Pipeline {
         }
     }
 
-    /// Holds back steps of one instance after one failed, ever longer; the others do not wait for it.
+    /// Holds back steps of one instance after one failed, ever longer; the others do not wait for
+    /// it.
     fn postpone(&mut self, id: u64) {
         let (now, timing) = (self.context.now(), self.context.timing);
         let observed = self.observed.entry(id).or_insert(Observed::down(now));
@@ -30,13 +33,17 @@ impl Pipeline {
         observed.retry_at = now + wait_ms.max(FAILED_STEP_PAUSE.as_millis() as u64);
     }
 
-    /// The failure to report while a step keeps failing. It says nothing of the release, and the journal may be what cannot be written.
+    /// The failure to report while a step keeps failing. It says nothing of the release, and the
+    /// journal may be what cannot be written.
     pub(super) fn step_failure(&self) -> Option<TargetFailure> {
         // A warm instance that cannot be restarted holds nothing up, and is reported as unhealthy.
-        let is_warm = |id: u64| self.journal.instance(id).is_some_and(|instance| instance.role == Role::Warm);
+        let is_warm =
+            |id: u64| self.journal.instance(id).is_some_and(|instance| instance.role == Role::Warm);
         let others = self.observed.iter().filter(|(id, _)| !is_warm(**id));
-        let most = others.map(|(_, observed)| observed.failed_steps).fold(self.failed_steps, u32::max);
+        let most =
+            others.map(|(_, observed)| observed.failed_steps).fold(self.failed_steps, u32::max);
         let hint = "the agent keeps trying; check this target's disk and the agent's log";
-        (most >= STUCK_AFTER_FAILED_STEPS).then(|| failure_without_instance(self.last_step_error.clone(), hint.to_owned()))
+        (most >= STUCK_AFTER_FAILED_STEPS)
+            .then(|| failure_without_instance(self.last_step_error.clone(), hint.to_owned()))
     }
 }

@@ -1,12 +1,14 @@
-//! What is kept of a failure, for `swell why`: how the process ended, what the last probe answered, the end of its output. Blocking where
-//! it reads. Must not know what follows from a failure.
+//! What is kept of a failure, for `swell why`: how the process ended, what the last probe answered,
+//! the end of its output. Blocking where it reads. Must not know what follows from a failure.
 
 use std::path::Path;
 
 use nix::sys::signal::Signal;
 
 use super::{decide::Fault, journal::Instance, refusal::Refusal};
-use swell_model::{digest::Digest, fleet::observation::TargetFailure, ids::ReleaseId, units::Millis};
+use swell_model::{
+    digest::Digest, fleet::observation::TargetFailure, ids::ReleaseId, units::Millis,
+};
 use swell_sandbox::{
     shim::{ExitRecord, Outcome},
     spool::SpoolReader,
@@ -16,7 +18,8 @@ use swell_sandbox::{
 pub(super) const OUTPUT_SHORT_BYTES: usize = 4 << 10;
 /// Most bytes of output in the content store.
 pub(super) const OUTPUT_LONG_BYTES: usize = 64 << 10;
-/// A release that fails again and again has its output sent to the content store so often at most: it keeps what it gets.
+/// A release that fails again and again has its output sent to the content store so often at most:
+/// it keeps what it gets.
 const OUTPUT_EVERY: Millis = Millis::from_secs(600);
 /// Most bytes of one text of a report.
 const TEXT_BYTES_MAX: usize = 1 << 10;
@@ -37,12 +40,15 @@ pub(super) struct LastSeen {
 }
 
 impl LastSeen {
-    /// Whether something outside killed the instance or its shim, as far as can be told: neither a limit nor a full disk explains its end.
+    /// Whether something outside killed the instance or its shim, as far as can be told: neither a
+    /// limit nor a full disk explains its end.
     pub fn was_killed(&self) -> bool {
         match &self.exit {
             _ if self.refusal.is_some() => false,
             Some(record) => {
-                record.outcome == Outcome::Signaled(Signal::SIGKILL as i32) && !record.oom_killed && !record.timed_out
+                record.outcome == Outcome::Signaled(Signal::SIGKILL as i32)
+                    && !record.oom_killed
+                    && !record.timed_out
             }
             None => !self.disk_full,
         }
@@ -66,8 +72,8 @@ pub(super) fn output_tail(dir: &Path) -> Vec<u8> {
     bytes
 }
 
-/// Output in the content store. It stands for all failures of its release until [`OUTPUT_EVERY`] is over, so that a release which
-/// crashes on and on, also between moments of health, fills no store.
+/// Output in the content store. It stands for all failures of its release until [`OUTPUT_EVERY`] is
+/// over, so that a release which crashes on and on, also between moments of health, fills no store.
 #[derive(Debug, Clone)]
 pub(super) struct UploadedOutput {
     pub release: ReleaseId,
@@ -92,7 +98,9 @@ pub(super) fn is_long(output: &[u8]) -> bool {
 pub(super) fn exit_text(record: &ExitRecord) -> String {
     match &record.outcome {
         Outcome::Exited(code) => format!("exit {code}"),
-        Outcome::Signaled(number) if record.oom_killed => format!("signal {number} (out of memory)"),
+        Outcome::Signaled(number) if record.oom_killed => {
+            format!("signal {number} (out of memory)")
+        }
         Outcome::Signaled(number) => match Signal::try_from(*number) {
             Ok(signal) => format!("signal {number} ({signal})"),
             Err(_) => format!("signal {number}"),
@@ -118,7 +126,15 @@ pub(super) fn failure_of(instance: &Instance, fault: Fault, seen: &LastSeen) -> 
 /// A failure that is no instance's.
 pub(super) fn failure_without_instance(reason: String, hint: String) -> TargetFailure {
     let (reason, hint) = (cut(reason), cut(hint));
-    TargetFailure { service: None, reason, hint, exit: None, probe: None, output: String::new(), output_blob: None }
+    TargetFailure {
+        service: None,
+        reason,
+        hint,
+        exit: None,
+        probe: None,
+        output: String::new(),
+        output_blob: None,
+    }
 }
 
 fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, String) {
@@ -128,10 +144,17 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
     match (fault, &seen.refusal, &seen.exit) {
         (Fault::Died, Some(refusal), _) => (refusal.reason.clone(), refusal.hint.clone()),
         (Fault::Died, None, Some(ExitRecord { outcome: Outcome::Failed(failure), .. })) => {
-            let (why, hint) = match missing_program(&instance.settings.settings.command, &failure.why) {
+            let (why, hint) = match missing_program(
+                &instance.settings.settings.command,
+                &failure.why,
+            ) {
                 Some(program) => (
-                    format!("{program} is not in the artifact, or its interpreter is not on this target"),
-                    format!("[package] must put it at $OUT/{program}; if it does, check its `#!` line or dynamic loader"),
+                    format!(
+                        "{program} is not in the artifact, or its interpreter is not on this target"
+                    ),
+                    format!(
+                        "[package] must put it at $OUT/{program}; if it does, check its `#!` line or dynamic loader"
+                    ),
                 ),
                 None => (format!("{} ({})", failure.what, failure.why), failure.way_out.clone()),
             };
@@ -143,10 +166,13 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
         ),
         (Fault::Died, None, Some(record)) => (
             format!("service {service} of {release} ended by itself ({})", exit_text(record)),
-            hint_of_output(instance, &seen.output).unwrap_or_else(|| "read the end of its output".to_owned()),
+            hint_of_output(instance, &seen.output)
+                .unwrap_or_else(|| "read the end of its output".to_owned()),
         ),
         (Fault::Died, None, None) if seen.disk_full => (
-            format!("service {service} of {release} ended, and how could not be kept: this target's disk is full"),
+            format!(
+                "service {service} of {release} ended, and how could not be kept: this target's disk is full"
+            ),
             "free some space on this target, or give it a larger disk".to_owned(),
         ),
         (Fault::Died, None, None) => (
@@ -154,46 +180,72 @@ fn explain(instance: &Instance, fault: Fault, seen: &LastSeen) -> (String, Strin
             "see whether this target is out of memory, or who killed it".to_owned(),
         ),
         (Fault::NeverAnswered, ..) => (
-            format!("no probe of service {service} of {release} passed within {}: {answer}", health.start_timeout),
-            hint_of_output(instance, &seen.output).unwrap_or_else(|| hint_of_answer(answer).to_owned()),
+            format!(
+                "no probe of service {service} of {release} passed within {}: {answer}",
+                health.start_timeout
+            ),
+            hint_of_output(instance, &seen.output)
+                .unwrap_or_else(|| hint_of_answer(answer).to_owned()),
         ),
         (Fault::StoppedAnswering, ..) => (
-            format!("service {service} of {release} answered its probes and then no longer: {answer}"),
+            format!(
+                "service {service} of {release} answered its probes and then no longer: {answer}"
+            ),
             format!(
                 "read the end of its output; it is replaced after `health.restart_after`, or at once by `swell restart {}`",
                 release.pipeline
             ),
         ),
         (Fault::Unsteady, ..) => (
-            format!("service {service} of {release} did not pass its probes for {} on end: {answer}", health.min_healthy),
+            format!(
+                "service {service} of {release} did not pass its probes for {} on end: {answer}",
+                health.min_healthy
+            ),
             "see why some of its probes fail".to_owned(),
         ),
     }
 }
 
-/// The program of `command`, if it is a path in the artifact and the shim's `why` says that `execve` did not find it.
+/// The program of `command`, if it is a path in the artifact and the shim's `why` says that
+/// `execve` did not find it.
 fn missing_program<'c>(command: &'c [String], why: &str) -> Option<&'c str> {
     let is_missing = why.starts_with("executing ") && why.contains("ENOENT");
-    command.first().map(String::as_str).filter(|program| is_missing && program.contains('/') && !program.starts_with('/'))
+    command
+        .first()
+        .map(String::as_str)
+        .filter(|program| is_missing && program.contains('/') && !program.starts_with('/'))
 }
 
 /// The hint for an instance that was denied a port or a privilege, which only its output shows.
 fn hint_of_output(instance: &Instance, output: &[u8]) -> Option<String> {
-    let (text, image) = (short(output).to_lowercase(), instance.settings.settings.pinned.as_deref());
+    let (text, image) =
+        (short(output).to_lowercase(), instance.settings.settings.pinned.as_deref());
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
-    if says(&["requires elevated privileges"]) || says(&["permission denied", "eacces"]) && says(&["bind", "listen"]) {
-        let own = instance
-            .ports
-            .iter()
-            .next()
-            .map(|(name, port)| format!("it may listen only on its `ports`: pass it `${{port.{name}}}`, which was {port}"));
+    if says(&["requires elevated privileges"])
+        || says(&["permission denied", "eacces"]) && says(&["bind", "listen"])
+    {
+        let own = instance.ports.iter().next().map(|(name, port)| {
+            format!(
+                "it may listen only on its `ports`: pass it `${{port.{name}}}`, which was {port}"
+            )
+        });
         let fixed = image.and_then(|image| image.ports.first()).map(|port| {
             let low = if *port < 1024 { " and the capability CAP_NET_BIND_SERVICE" } else { "" };
             format!("; the image's own port {port} needs `ports = {{ http = {port} }}`, and a grant of that port{low} in the agent's file")
         });
-        return Some(own.unwrap_or_else(|| "it may not listen, since it has no `ports`".to_owned()) + &fixed.unwrap_or_default());
+        return Some(
+            own.unwrap_or_else(|| "it may not listen, since it has no `ports`".to_owned())
+                + &fixed.unwrap_or_default(),
+        );
     }
-    let needs_root = says(&["operation not permitted", "as root", "be root", "requires root", "root privileges", "superuser"]);
+    let needs_root = says(&[
+        "operation not permitted",
+        "as root",
+        "be root",
+        "requires root",
+        "root privileges",
+        "superuser",
+    ]);
     let hint = "the image seems to need root, and services run as a user without privileges; use a variant that is made for that, set \
                 `command` to skip its setup, or ask the target's operator to grant `users` and `capabilities`";
     image.filter(|_| needs_root).map(|_| hint.to_owned())
@@ -205,12 +257,16 @@ fn hint_of_answer(answer: &str) -> &'static str {
         Some("400" | "403" | "421") => {
             "it may refuse the probe's host, which is SERVICE.PIPELINE.ENVIRONMENT: allow that, or set `health.host`"
         }
-        Some("401" | "404" | "405") => "set `health.http` to a path that answers a stranger's GET with 200",
+        Some("401" | "404" | "405") => {
+            "set `health.http` to a path that answers a stranger's GET with 200"
+        }
         Some(_) => "read the end of its output",
         None if answer.contains(": redirects ") => {
             "set `health.http` to a path that answers with 200, or `health.host` to the host that it wants"
         }
-        None => "read the end of its output; if it merely starts slowly, raise `health.start_timeout`",
+        None => {
+            "read the end of its output; if it merely starts slowly, raise `health.start_timeout`"
+        }
     }
 }
 
@@ -235,8 +291,12 @@ mod tests {
     fn uploaded_output_stands_for_its_release_for_a_while() {
         let release = |number: u64| -> ReleaseId { format!("shop@{number}").parse().unwrap() };
         let uploaded = UploadedOutput { release: release(1), digest: Digest::of(b""), at: 1_000 };
-        assert!(uploaded.stands_for(&release(1), 1_000) && uploaded.stands_for(&release(1), 601_000));
-        assert!(!uploaded.stands_for(&release(1), 601_001) && !uploaded.stands_for(&release(2), 1_000));
+        assert!(
+            uploaded.stands_for(&release(1), 1_000) && uploaded.stands_for(&release(1), 601_000)
+        );
+        assert!(
+            !uploaded.stands_for(&release(1), 601_001) && !uploaded.stands_for(&release(2), 1_000)
+        );
     }
 
     #[test]
@@ -244,13 +304,25 @@ mod tests {
         let why = format!("executing /release/bin/app: {}", nix::errno::Errno::ENOENT);
         assert_eq!(missing_program(&["bin/app".to_owned()], &why), Some("bin/app"));
         assert_eq!(missing_program(&["/bin/app".to_owned()], &why), None);
-        assert_eq!(missing_program(&["bin/app".to_owned()], "changing to working directory /release: ENOENT"), None);
+        assert_eq!(
+            missing_program(
+                &["bin/app".to_owned()],
+                "changing to working directory /release: ENOENT"
+            ),
+            None
+        );
     }
 
     #[test]
     fn refused_probe_is_not_blamed_on_a_slow_start() {
-        assert!(hint_of_answer("GET http://10.0.0.1:7712/up answered 400 Bad Request: no").contains("`health.host`"));
-        assert!(hint_of_answer("GET http://10.0.0.1:7712/up: Connection refused").contains("start_timeout"));
+        assert!(
+            hint_of_answer("GET http://10.0.0.1:7712/up answered 400 Bad Request: no")
+                .contains("`health.host`")
+        );
+        assert!(
+            hint_of_answer("GET http://10.0.0.1:7712/up: Connection refused")
+                .contains("start_timeout")
+        );
     }
 
     #[test]

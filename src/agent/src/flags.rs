@@ -1,4 +1,5 @@
-//! The feature flags of this target, kept on its disk so that they outlast the servers and the agent. Must not know how services ask.
+//! The feature flags of this target, kept on its disk so that they outlast the servers and the
+//! agent. Must not know how services ask.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +21,8 @@ use swell_model::{
 use swell_security::hook_signatures::hmac_sha256;
 use swell_system::{checksummed_file, files::failed};
 
-/// Where services reach this agent. Running instances have it in their environment, so it stays the same across restarts.
+/// Where services reach this agent. Running instances have it in their environment, so it stays the
+/// same across restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FlagAddress {
     port: u16,
@@ -31,7 +33,11 @@ pub(super) struct FlagAddress {
 impl FlagAddress {
     /// The base URL of OFREP for the instances of one deployment. Its path is their credential.
     pub fn url(&self, environment: &EnvironmentName, pipeline: &PipelineName) -> String {
-        format!("http://127.0.0.1:{}/{}/", self.port, self.token(environment.as_str(), pipeline.as_str()))
+        format!(
+            "http://127.0.0.1:{}/{}/",
+            self.port,
+            self.token(environment.as_str(), pipeline.as_str())
+        )
     }
 
     fn token(&self, environment: &str, pipeline: &str) -> String {
@@ -44,8 +50,10 @@ impl FlagAddress {
         let mut parts = token.split('~');
         let (environment, pipeline) = (parts.next()?, parts.next()?);
         // Hashes are compared, so that the time taken says nothing about the right token.
-        let hash = |text: &str| hex::encode(hmac_sha256(&self.secret, &[b"compare", text.as_bytes()]));
-        (hash(token) == hash(&self.token(environment, pipeline))).then_some((environment.parse().ok()?, pipeline.parse().ok()?))
+        let hash =
+            |text: &str| hex::encode(hmac_sha256(&self.secret, &[b"compare", text.as_bytes()]));
+        (hash(token) == hash(&self.token(environment, pipeline)))
+            .then_some((environment.parse().ok()?, pipeline.parse().ok()?))
     }
 }
 
@@ -62,11 +70,12 @@ pub(super) struct Flags {
 }
 
 impl Flags {
-    /// Reads the flags in the data folder, and opens the port on which services read them. Blocking.
+    /// Reads the flags in the data folder, and opens the port on which services read them.
+    /// Blocking.
     pub fn open(data_dir: &Path) -> Result<(Self, TcpListener), AgentError> {
         let path = data_dir.join("flags");
-        let loaded =
-            checksummed_file::load::<Saved>(&path, MAGIC).inspect_err(|error| tracing::error!(%error, "failed to load flags"));
+        let loaded = checksummed_file::load::<Saved>(&path, MAGIC)
+            .inspect_err(|error| tracing::error!(%error, "failed to load flags"));
         let mut saved = loaded.ok().flatten().unwrap_or_default();
         let before = saved.address.port;
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
@@ -74,8 +83,10 @@ impl Flags {
             tracing::error!(port = before, %error, "failed to open the port for flags, running instances need a restart");
             bind(0)
         });
-        let with_port = |listener: TcpListener| io::Result::Ok((listener.local_addr()?.port(), listener));
-        let (port, listener) = listener.and_then(with_port).map_err(failed("open a port for", &path))?;
+        let with_port =
+            |listener: TcpListener| io::Result::Ok((listener.local_addr()?.port(), listener));
+        let (port, listener) =
+            listener.and_then(with_port).map_err(failed("open a port for", &path))?;
         if port != before {
             // Whoever has the old port may have been sent tokens.
             getrandom::fill(&mut saved.address.secret).map_err(AgentError::Random)?;
@@ -98,7 +109,10 @@ impl Flags {
     pub fn update(&self, version: StateVersion, values: Arc<FlagValues>) {
         self.saved.send_if_modified(|saved| {
             let place = (values.environment.clone(), values.pipeline.clone());
-            let is_news = saved.sets.get(&place).is_none_or(|(known, old)| *known <= version && *old != values);
+            let is_news = saved
+                .sets
+                .get(&place)
+                .is_none_or(|(known, old)| *known <= version && *old != values);
             if is_news {
                 saved.sets.insert(place, (version, values));
             }

@@ -1,4 +1,5 @@
-//! The agent itself: one for each data folder, with its session and a task for each pipeline. Must not know how a pipeline converges.
+//! The agent itself: one for each data folder, with its session and a task for each pipeline. Must
+//! not know how a pipeline converges.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,7 +49,8 @@ use swell_system::files::failed;
 /// The pause before the task of a pipeline that panicked is started again.
 const PANIC_PAUSE: Duration = Duration::from_secs(5);
 /// What isolation needs to run instances, as `sandbox::isolation` names it.
-const NEEDED: [&str; 5] = ["root", "control groups", "resource limits", "seccomp", "read-only mounts"];
+const NEEDED: [&str; 5] =
+    ["root", "control groups", "resource limits", "seccomp", "read-only mounts"];
 
 /// The agent of one target.
 pub struct Agent {
@@ -65,11 +67,12 @@ struct Task {
 }
 
 impl Agent {
-    /// Takes the data folder, begins another incarnation, and reads what was desired last. Blocks for some ten milliseconds: it looks at
-    /// what this machine allows.
+    /// Takes the data folder, begins another incarnation, and reads what was desired last. Blocks
+    /// for some ten milliseconds: it looks at what this machine allows.
     ///
     /// # Errors
-    /// When the options are wrong, the folder cannot be used or another agent has it, or instances would not be isolated.
+    /// When the options are wrong, the folder cannot be used or another agent has it, or instances
+    /// would not be isolated.
     pub fn open(mut options: AgentOptions, servers: Servers) -> Result<Self, AgentError> {
         options.info.agent_version = env!("CARGO_PKG_VERSION").to_owned();
         let folder = DataFolder::open(&options.data_dir)?;
@@ -80,7 +83,12 @@ impl Agent {
         let (flags, flag_port) = Flags::open(&folder.path)?;
         let context = Context {
             identity: folder.begin_incarnation()?,
-            host: HostInfo { info: options.info, tag: folder.tag(), confinement, flags: flags.address() },
+            host: HostInfo {
+                info: options.info,
+                tag: folder.tag(),
+                confinement,
+                flags: flags.address(),
+            },
             flags: Arc::new(flags),
             assigned_tasks: watch::Sender::default(),
             consoles: Default::default(),
@@ -107,10 +115,16 @@ impl Agent {
         let recorded = self.folder.pipelines()?;
         self.spread(recorded, &mut tasks, &stop);
         let context = Arc::clone(&self.context);
-        let _distribution = AbortOnDropHandle::new(tokio::spawn(async move { context.distributor.run().await }));
-        let listener =
-            self.flag_port.try_clone().and_then(|port| port.set_nonblocking(true).and_then(|()| TcpListener::from_std(port)));
-        let (listener, context) = (listener.map_err(failed("open a port for", &self.folder.path))?, Arc::clone(&self.context));
+        let _distribution =
+            AbortOnDropHandle::new(tokio::spawn(async move { context.distributor.run().await }));
+        let listener = self
+            .flag_port
+            .try_clone()
+            .and_then(|port| port.set_nonblocking(true).and_then(|()| TcpListener::from_std(port)));
+        let (listener, context) = (
+            listener.map_err(failed("open a port for", &self.folder.path))?,
+            Arc::clone(&self.context),
+        );
         let _tasks_and_flags = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::join!(
                 super::tasks::run(Arc::clone(&context)),
@@ -121,7 +135,12 @@ impl Agent {
         let following = watch::Sender::new(self.following());
         // One waits at most: the session reads no further meanwhile.
         let (offers, mut offered) = mpsc::channel(1);
-        let session = tokio::spawn(session::keep(self.context.clone(), following.subscribe(), offers, stop.clone()));
+        let session = tokio::spawn(session::keep(
+            self.context.clone(),
+            following.subscribe(),
+            offers,
+            stop.clone(),
+        ));
         loop {
             let desired: DesiredTarget = tokio::select! {
                 () = stop.cancelled() => break,
@@ -143,7 +162,8 @@ impl Agent {
         Ok(())
     }
 
-    /// Has the servers drain this target, and converges until nothing runs any more, or until `stop`.
+    /// Has the servers drain this target, and converges until nothing runs any more, or until
+    /// `stop`.
     ///
     /// # Errors
     /// When it ends before that.
@@ -152,7 +172,8 @@ impl Agent {
         let drained = async {
             let drained = done.run_until_cancelled(super::drain::drain(&context)).await;
             done.cancel();
-            Ok(drained.unwrap_or_else(|| Err(AgentError::Drain("the agent was told to stop".to_owned()))))
+            Ok(drained
+                .unwrap_or_else(|| Err(AgentError::Drain("the agent was told to stop".to_owned()))))
         };
         tokio::try_join!(self.run(done.clone()), drained)?.1
     }
@@ -168,7 +189,9 @@ impl Agent {
             tracing::error!(target = %desired.target, "ignored desired state of another target");
             return false;
         }
-        if let Some(following) = self.desired.as_ref().map(|known| known.state_version).filter(|known| offered < *known) {
+        if let Some(following) =
+            self.desired.as_ref().map(|known| known.state_version).filter(|known| offered < *known)
+        {
             tracing::warn!(?offered, ?following, "ignored older desired state");
             return false;
         }
@@ -176,10 +199,14 @@ impl Agent {
             return false;
         }
         let path = self.folder.path.clone();
-        let saved = tokio::task::spawn_blocking(move || (data_folder::save_desired(&path, &desired), desired)).await;
+        let saved = tokio::task::spawn_blocking(move || {
+            (data_folder::save_desired(&path, &desired), desired)
+        })
+        .await;
         let Ok((saved, desired)) = saved else { return false };
         if let Err(error) = saved {
-            // A full disk must not keep a rollback away: followed all the same, and sent again after a restart.
+            // A full disk must not keep a rollback away: followed all the same, and sent again
+            // after a restart.
             tracing::error!(%error, "failed to save desired state, following it unsaved");
         }
         swell_system::crash::point("agent::desired_saved");
@@ -187,10 +214,18 @@ impl Agent {
         true
     }
 
-    /// Tells each pipeline's task what is desired of it; `known` are those that need a task although nothing is desired.
-    fn spread(&self, known: BTreeSet<PipelineName>, tasks: &mut BTreeMap<PipelineName, Task>, stop: &CancellationToken) {
+    /// Tells each pipeline's task what is desired of it; `known` are those that need a task
+    /// although nothing is desired.
+    fn spread(
+        &self,
+        known: BTreeSet<PipelineName>,
+        tasks: &mut BTreeMap<PipelineName, Task>,
+        stop: &CancellationToken,
+    ) {
         let releases = self.desired.iter().flat_map(|desired| &desired.deployments);
-        let own: BTreeMap<_, _> = releases.map(|(name, release)| (name, release.for_target(&self.context.host.info))).collect();
+        let own: BTreeMap<_, _> = releases
+            .map(|(name, release)| (name, release.for_target(&self.context.host.info)))
+            .collect();
         let archives = own.iter().flat_map(|(name, release)| {
             let layers = release.images().flat_map(|image| &image.layers).map(|layer| layer.digest);
             layers.chain([release.artifact]).map(|digest| ((*name).clone(), digest))
@@ -199,20 +234,32 @@ impl Agent {
         let assignment = |name: &PipelineName| match &self.desired {
             None => Assignment { desired: Desired::Unknown, by: None, is_healing: false },
             Some(desired) => {
-                let release = own.get(name).map(|release| Desired::Release(Box::new(release.clone())));
+                let release =
+                    own.get(name).map(|release| Desired::Release(Box::new(release.clone())));
                 Assignment {
                     desired: release.unwrap_or(Desired::Nothing),
                     by: desired.assigned_by.get(name).copied(),
-                    is_healing: desired.deployments.get(name).is_some_and(|release| release.is_healing),
+                    is_healing: desired
+                        .deployments
+                        .get(name)
+                        .is_some_and(|release| release.is_healing),
                 }
             }
         };
         // A rollout that assigned nothing to run waits for an answer too.
-        let assigned = self.desired.iter().flat_map(|desired| desired.deployments.keys().chain(desired.assigned_by.keys()));
+        let assigned = self
+            .desired
+            .iter()
+            .flat_map(|desired| desired.deployments.keys().chain(desired.assigned_by.keys()));
         for name in known.into_iter().chain(assigned.cloned()) {
             tasks.entry(name).or_insert_with_key(|name| {
                 let (wants, receiver) = watch::channel(assignment(name));
-                let task = tokio::spawn(keep_running(self.context.clone(), name.clone(), receiver, stop.clone()));
+                let task = tokio::spawn(keep_running(
+                    self.context.clone(),
+                    name.clone(),
+                    receiver,
+                    stop.clone(),
+                ));
                 Task { wants, task }
             });
         }
@@ -228,7 +275,12 @@ impl Agent {
 }
 
 /// Runs the task of a pipeline and starts it again when it panics: the target keeps its agent.
-async fn keep_running(context: Arc<Context>, name: PipelineName, wants: watch::Receiver<Assignment>, stop: CancellationToken) {
+async fn keep_running(
+    context: Arc<Context>,
+    name: PipelineName,
+    wants: watch::Receiver<Assignment>,
+    stop: CancellationToken,
+) {
     let span = tracing::info_span!("pipeline", pipeline = %name, target = %context.host.info.name);
     loop {
         let task = pipeline::run(context.clone(), name.clone(), wants.clone(), stop.clone());
@@ -253,7 +305,8 @@ fn open_distributor(
     servers: &Servers,
     layers: Layers,
 ) -> Result<Distributor, AgentError> {
-    let (key, port) = (PeerKey::open(&folder.path)?, Some(options.peer_port).filter(|port| *port != 0));
+    let (key, port) =
+        (PeerKey::open(&folder.path)?, Some(options.peer_port).filter(|port| *port != 0));
     options.info.peer = Some(PeerInfo { key: key.hash(), port });
     // Behind NAT, the address that others use belongs to no interface of this machine.
     let interface: IpAddr = match options.info.address {
@@ -269,7 +322,11 @@ fn open_distributor(
         data_dir: data_dir.clone(),
         reserve: options.reserve,
         listen: port.map(|port| (interface, port).into()),
-        upload_rate: options.upload_rate.unwrap_or(if options.cache.is_some() { CACHE_UPLOAD_RATE } else { UPLOAD_RATE }),
+        upload_rate: options.upload_rate.unwrap_or(if options.cache.is_some() {
+            CACHE_UPLOAD_RATE
+        } else {
+            UPLOAD_RATE
+        }),
         cache: options.cache,
         is_unpacked: Box::new(move |pipeline, artifact| {
             release_dir(&data_dir, pipeline, artifact).is_dir() || layers.has_content(artifact)
@@ -277,7 +334,8 @@ fn open_distributor(
     }))
 }
 
-/// The ports that instances had when the last agent ended, known before any pipeline starts another one. Also keeps their `layers`.
+/// The ports that instances had when the last agent ended, known before any pipeline starts another
+/// one. Also keeps their `layers`.
 fn recorded_ports(folder: &DataFolder, layers: &Layers) -> Result<PortsInUse, AgentError> {
     let ports = PortsInUse::default();
     for name in folder.pipelines()? {
@@ -294,8 +352,14 @@ fn is_isolated(allow_unisolated: bool) -> Result<bool, AgentError> {
     let report = isolation::probe();
     let missing = report.checks.iter().find(|check| NEEDED.contains(&check.name) && !check.ok);
     let Some(missing) = missing else {
-        if let Some(check) = report.checks.iter().find(|check| check.name == "port rules" && !check.ok) {
-            tracing::warn!(reason = check.reason, fix = check.fix, "PORTS OF INSTANCES ARE NOT CONFINED");
+        if let Some(check) =
+            report.checks.iter().find(|check| check.name == "port rules" && !check.ok)
+        {
+            tracing::warn!(
+                reason = check.reason,
+                fix = check.fix,
+                "PORTS OF INSTANCES ARE NOT CONFINED"
+            );
         }
         return Ok(true);
     };

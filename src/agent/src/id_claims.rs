@@ -1,7 +1,8 @@
 //! The ids under which the services of pipelines run. Blocking. Must not know what runs under them.
 //!
-//! The agents of a machine share one folder of claims. A claim is a link, named after the id, to the folder in which an agent keeps the
-//! pipeline: the kernel lets only one of them make it, so there is no lock. `ID.data` beside it says that the id may own data.
+//! The agents of a machine share one folder of claims. A claim is a link, named after the id, to
+//! the folder in which an agent keeps the pipeline: the kernel lets only one of them make it, so
+//! there is no lock. `ID.data` beside it says that the id may own data.
 
 use std::{
     fs::{self, File},
@@ -26,7 +27,8 @@ pub(super) struct IdClaims {
 }
 
 impl IdClaims {
-    /// The id of the pipeline in the folder `owner`, claimed now unless it has one. With `has_data` it is never given to another.
+    /// The id of the pipeline in the folder `owner`, claimed now unless it has one. With `has_data`
+    /// it is never given to another.
     pub fn claim(&self, owner: &Path, has_data: bool) -> io::Result<u32> {
         let id = self.find(owner)?.map_or_else(|| self.claim_free(owner), Ok)?;
         // A claim without data need not survive a power cut: nothing else of the id does.
@@ -40,7 +42,9 @@ impl IdClaims {
     /// Gives up the id of a pipeline of which nothing runs any more, unless it may own data.
     pub fn release(&self, owner: &Path) -> io::Result<()> {
         match self.find(owner)? {
-            Some(id) if !self.data_mark(id).try_exists()? => fs::remove_file(self.folder.join(id.to_string())),
+            Some(id) if !self.data_mark(id).try_exists()? => {
+                fs::remove_file(self.folder.join(id.to_string()))
+            }
             _ => Ok(()),
         }
     }
@@ -54,7 +58,9 @@ impl IdClaims {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             claims => claims?,
         };
-        let own = claims.flatten().find(|claim| fs::read_link(claim.path()).is_ok_and(|target| target == owner));
+        let own = claims
+            .flatten()
+            .find(|claim| fs::read_link(claim.path()).is_ok_and(|target| target == owner));
         Ok(own.and_then(|claim| claim.file_name().to_str()?.parse().ok()))
     }
 
@@ -62,11 +68,14 @@ impl IdClaims {
         fs::create_dir_all(&self.folder)?;
         let IdRange { first, last } = self.range;
         // By a hash, so that data which is restored on a like machine finds its owner.
-        let hash = u32::from_str_radix(&Digest::of(owner.as_os_str().as_bytes()).hex()[..8], 16).map_err(io::Error::other)?;
+        let hash = u32::from_str_radix(&Digest::of(owner.as_os_str().as_bytes()).hex()[..8], 16)
+            .map_err(io::Error::other)?;
         let preferred = first + hash % (last - first + 1);
         for id in (preferred..=last).chain(first..preferred).take(TRIES_MAX) {
             // Some name services answer an unknown id with an error.
-            if matches!(User::from_uid(id.into()), Ok(Some(_))) || matches!(Group::from_gid(id.into()), Ok(Some(_))) {
+            if matches!(User::from_uid(id.into()), Ok(Some(_)))
+                || matches!(Group::from_gid(id.into()), Ok(Some(_)))
+            {
                 continue;
             }
             match symlink(owner, self.folder.join(id.to_string())) {
@@ -87,10 +96,14 @@ mod tests {
     #[test]
     fn racing_agents_get_ids_that_differ_and_stay() {
         let folder = tempfile::tempdir().unwrap();
-        let claims = IdClaims { folder: folder.path().join("ids"), range: IdRange { first: 700_000, last: 700_015 } };
+        let claims = IdClaims {
+            folder: folder.path().join("ids"),
+            range: IdRange { first: 700_000, last: 700_015 },
+        };
         let claim = |agent: u32| claims.claim(Path::new(&format!("/agent-{agent}/shop")), false);
         let ids: Vec<u32> = std::thread::scope(|scope| {
-            let racing: Vec<_> = (0..16).map(|agent| scope.spawn(move || claim(agent).unwrap())).collect();
+            let racing: Vec<_> =
+                (0..16).map(|agent| scope.spawn(move || claim(agent).unwrap())).collect();
             racing.into_iter().map(|agent| agent.join().unwrap()).collect()
         });
         assert_eq!(BTreeSet::from_iter(&ids).len(), 16);
@@ -101,7 +114,10 @@ mod tests {
     #[test]
     fn id_of_a_user_or_with_data_is_not_given_out() {
         let folder = tempfile::tempdir().unwrap();
-        let only = |id| IdClaims { folder: folder.path().to_owned(), range: IdRange { first: id, last: id } };
+        let only = |id| IdClaims {
+            folder: folder.path().to_owned(),
+            range: IdRange { first: id, last: id },
+        };
         let (claims, shop, blog) = (only(700_000), Path::new("/shop"), Path::new("/blog"));
         assert!(only(65_534).claim(shop, false).is_err(), "it is nobody's");
         claims.claim(shop, false).unwrap();
@@ -109,6 +125,10 @@ mod tests {
         claims.claim(blog, true).unwrap();
         claims.release(blog).unwrap();
         assert!(claims.claim(shop, false).is_err());
-        assert_eq!(only(800_000).claim(blog, false).unwrap(), 700_000, "it stays when the range changes");
+        assert_eq!(
+            only(800_000).claim(blog, false).unwrap(),
+            700_000,
+            "it stays when the range changes"
+        );
     }
 }

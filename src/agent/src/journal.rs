@@ -1,5 +1,5 @@
-//! What is recorded of one pipeline on this target: enough to go on after a crash at any moment. Plain data; knows nothing of
-//! processes.
+//! What is recorded of one pipeline on this target: enough to go on after a crash at any moment.
+//! Plain data; knows nothing of processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,11 +83,13 @@ pub(super) struct Instance {
     pub role: Role,
     /// What its departure waits for; of a meaning while it is leaving.
     pub departure: Departure,
-    /// Whether it was ever reported as serving: then its departure is confirmed and it drains before it stops.
+    /// Whether it was ever reported as serving: then its departure is confirmed and it drains
+    /// before it stops.
     pub served: bool,
     /// How often it was started again.
     pub restarts: u32,
-    /// Whether it is to be replaced as one of another release is: a restart was asked for, or it returned with secrets that have changed.
+    /// Whether it is to be replaced as one of another release is: a restart was asked for, or it
+    /// returned with secrets that have changed.
     pub is_outdated: bool,
 }
 
@@ -104,8 +106,8 @@ pub(super) enum Role {
     Leaving,
 }
 
-/// What must be confirmed before an instance that leaves may drain. Recorded, so that it is waited for anew after a restart: servers
-/// confirm reports of the agent's present incarnation alone.
+/// What must be confirmed before an instance that leaves may drain. Recorded, so that it is waited
+/// for anew after a restart: servers confirm reports of the agent's present incarnation alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Departure {
     /// Nothing: it was never reported as serving.
@@ -118,9 +120,14 @@ pub(super) enum Departure {
     Confirmed,
 }
 
-/// Whether a record names `desired`: not another release that had its number before the cluster was restored from a backup, and not the same
-/// one with the settings of another environment.
-fn is_release(release: &ReleaseId, environment: &EnvironmentName, artifact: Digest, desired: &DesiredRelease) -> bool {
+/// Whether a record names `desired`: not another release that had its number before the cluster was
+/// restored from a backup, and not the same one with the settings of another environment.
+fn is_release(
+    release: &ReleaseId,
+    environment: &EnvironmentName,
+    artifact: Digest,
+    desired: &DesiredRelease,
+) -> bool {
     (release, environment, artifact) == (&desired.release, &desired.environment, desired.artifact)
 }
 
@@ -148,8 +155,9 @@ impl Instance {
 
     /// Whether `release` asks that this instance keeps running beside its own.
     pub fn is_kept_by(&self, release: &DesiredRelease) -> bool {
-        let is_named = (release.beside.as_ref())
-            .is_some_and(|beside| beside.release == self.release && beside.services.contains(&self.service));
+        let is_named = (release.beside.as_ref()).is_some_and(|beside| {
+            beside.release == self.release && beside.services.contains(&self.service)
+        });
         is_named
             && self.served
             && self.starts_beside()
@@ -157,13 +165,14 @@ impl Instance {
             && release.services.contains_key(&self.service)
     }
 
-    /// Whether it was current before and runs beside its successor: it is warm, or was taken back and waits for the switch. Gateways may send
-    /// it all of the traffic.
+    /// Whether it was current before and runs beside its successor: it is warm, or was taken back
+    /// and waits for the switch. Gateways may send it all of the traffic.
     pub fn is_kept(&self) -> bool {
         matches!(self.role, Role::Warm | Role::New) && self.served && self.starts_beside()
     }
 
-    /// Whether it leaves when an instance of its release fails before the switch: it takes no traffic, and its predecessor still runs.
+    /// Whether it leaves when an instance of its release fails before the switch: it takes no
+    /// traffic, and its predecessor still runs.
     pub fn leaves_on_failure(&self) -> bool {
         self.role == Role::New && self.starts_beside() && !self.served
     }
@@ -189,14 +198,21 @@ impl Journal {
 
     /// The layers that its instances run in, or that a rollback may need.
     pub fn layers(&self) -> BTreeSet<String> {
-        let running =
-            self.instances.iter().filter_map(|instance| instance.settings.settings.pinned.as_deref()).flat_map(layers::names);
+        let running = self
+            .instances
+            .iter()
+            .filter_map(|instance| instance.settings.settings.pinned.as_deref())
+            .flat_map(layers::names);
         running.chain(self.activated_layers.iter().flatten().cloned()).collect()
     }
 
     /// The instances that are not leaving.
     pub fn staying(&self) -> Vec<u64> {
-        self.instances.iter().filter(|instance| instance.role != Role::Leaving).map(|instance| instance.id).collect()
+        self.instances
+            .iter()
+            .filter(|instance| instance.role != Role::Leaving)
+            .map(|instance| instance.id)
+            .collect()
     }
 
     /// Records a new instance, not yet started.
@@ -226,10 +242,13 @@ impl Journal {
         self.last_number
     }
 
-    /// Follows the step `by`, and forgets an attempt that does not answer it: one at another release than `desired`, or for an earlier step.
+    /// Follows the step `by`, and forgets an attempt that does not answer it: one at another
+    /// release than `desired`, or for an earlier step.
     pub fn follow(&mut self, desired: Option<&DesiredRelease>, by: Option<AssignedBy>) {
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
-        self.attempt.take_if(|attempt| is_new_attempt || !desired.is_some_and(|release| attempt.is_of(release)));
+        self.attempt.take_if(|attempt| {
+            is_new_attempt || !desired.is_some_and(|release| attempt.is_of(release))
+        });
         self.assigned_by = by;
     }
 
@@ -249,19 +268,39 @@ impl Journal {
         }
     }
 
-    /// Records a failure of the desired release. Output that was kept of an earlier one stays until there is other.
-    pub fn failed(&mut self, release: &DesiredRelease, run: Option<u64>, failed: bool, mut failure: TargetFailure) {
+    /// Records a failure of the desired release. Output that was kept of an earlier one stays until
+    /// there is other.
+    pub fn failed(
+        &mut self,
+        release: &DesiredRelease,
+        run: Option<u64>,
+        failed: bool,
+        mut failure: TargetFailure,
+    ) {
         let before = self.attempt.take().filter(|attempt| attempt.is_of(release));
-        let failures = before.as_ref().map_or(0, |attempt| attempt.failures).saturating_add(u32::from(failed));
+        let failures =
+            before.as_ref().map_or(0, |attempt| attempt.failures).saturating_add(u32::from(failed));
         let mut reported_runs: BTreeSet<u64> = run.into_iter().collect();
-        reported_runs.extend(before.iter().flat_map(|attempt| attempt.reported_runs.iter().copied()));
+        reported_runs
+            .extend(before.iter().flat_map(|attempt| attempt.reported_runs.iter().copied()));
         reported_runs.retain(|run| self.instances.iter().any(|instance| instance.run == *run));
-        failure.output_blob = failure.output_blob.or(before.and_then(|attempt| attempt.failure.output_blob));
+        failure.output_blob =
+            failure.output_blob.or(before.and_then(|attempt| attempt.failure.output_blob));
         let DesiredRelease { release, environment, artifact, .. } = release.clone();
-        self.attempt = Some(Attempt { release, environment, artifact, failures, run, reported_runs, failed, failure });
+        self.attempt = Some(Attempt {
+            release,
+            environment,
+            artifact,
+            failures,
+            run,
+            reported_runs,
+            failed,
+            failure,
+        });
     }
 
-    /// Lets an instance leave once `departure` is confirmed. One that leaves already keeps what it waits for.
+    /// Lets an instance leave once `departure` is confirmed. One that leaves already keeps what it
+    /// waits for.
     pub fn leave(&mut self, id: u64, departure: Departure) {
         if let Some(instance) = self.instance_mut(id)
             && instance.role != Role::Leaving
@@ -277,17 +316,26 @@ impl Journal {
         }
     }
 
-    /// Makes a kept instance current again. The current instance of its service leaves, after what `departure_of` says.
+    /// Makes a kept instance current again. The current instance of its service leaves, after what
+    /// `departure_of` says.
     pub fn reinstate(&mut self, id: u64, departure_of: impl Fn(&Instance) -> Departure) {
         let Some(kept) = self.instance(id) else { return };
-        let current = self.instances.iter().filter(|other| other.role == Role::Current && other.service == kept.service);
+        let current = self
+            .instances
+            .iter()
+            .filter(|other| other.role == Role::Current && other.service == kept.service);
         let leaving: Vec<_> = current.map(|other| (other.id, departure_of(other))).collect();
         leaving.into_iter().for_each(|(id, departure)| self.leave(id, departure));
         self.set_role(id, Role::Current);
     }
 
-    /// Makes the instances of `release` current, and those that it keeps warm; everything else leaves, after what `departure_of` says.
-    pub fn switch(&mut self, release: &DesiredRelease, departure_of: impl Fn(&Instance) -> Departure) {
+    /// Makes the instances of `release` current, and those that it keeps warm; everything else
+    /// leaves, after what `departure_of` says.
+    pub fn switch(
+        &mut self,
+        release: &DesiredRelease,
+        departure_of: impl Fn(&Instance) -> Departure,
+    ) {
         for id in self.staying() {
             let Some(instance) = self.instance_mut(id) else { continue };
             // A service of the same release may have moved to another target.

@@ -1,4 +1,5 @@
-//! What an instance is started with: command, environment, folder and limits. Must not know why it is started.
+//! What an instance is started with: command, environment, folder and limits. Must not know why it
+//! is started.
 
 use std::{
     collections::BTreeMap,
@@ -46,11 +47,18 @@ pub(super) struct Launch {
 
 impl Launch {
     /// Of the present run of `instance`, whose release is unpacked in `folder`.
-    pub fn of(pipeline: &PipelineName, instance: &Instance, folder: &Path, host: &HostInfo) -> Result<Self, Refusal> {
+    pub fn of(
+        pipeline: &PipelineName,
+        instance: &Instance,
+        folder: &Path,
+        host: &HostInfo,
+    ) -> Result<Self, Refusal> {
         let service = &instance.settings.settings;
         let id = format!("{pipeline}-{}", instance.name());
         let lookup = |variable: &Variable| variable_of(variable, pipeline, instance, &id, host);
-        let fill = |text: &String| expand(text, lookup).map_err(|error| not_filled(instance, text, &error));
+        let fill = |text: &String| {
+            expand(text, lookup).map_err(|error| not_filled(instance, text, &error))
+        };
         let fill_all = |texts: &[String]| texts.iter().map(fill).collect::<Result<Vec<_>, _>>();
         let image = service.pinned.as_deref();
         let mut env = image.map(|image| image.env.clone()).unwrap_or_default();
@@ -64,10 +72,14 @@ impl Launch {
                 env.insert(variable.clone(), format!("{SECRETS_FOLDER}/{name}"));
             }
         }
-        // An entry point expects the image's own working directory, and so does a command that has no files of a build.
-        let own_folder = image.filter(|_| service.command.is_empty() || folder.join(IMAGES_ONLY_FILE).exists());
-        let folder = &own_folder.map_or_else(|| folder.to_owned(), |image| Path::new("/").join(&image.folder));
-        let entry_point = image.filter(|_| service.command.is_empty()).map(|image| Ok(image.command.clone()));
+        // An entry point expects the image's own working directory, and so does a command that has
+        // no files of a build.
+        let own_folder =
+            image.filter(|_| service.command.is_empty() || folder.join(IMAGES_ONLY_FILE).exists());
+        let folder = &own_folder
+            .map_or_else(|| folder.to_owned(), |image| Path::new("/").join(&image.folder));
+        let entry_point =
+            image.filter(|_| service.command.is_empty()).map(|image| Ok(image.command.clone()));
         let policy = &host.confinement.policy;
         Ok(Self {
             command: in_folder(entry_point.unwrap_or_else(|| fill_all(&service.command))?, folder),
@@ -80,8 +92,16 @@ impl Launch {
                 pids: service.limits.pids.or(Some(policy.pids_max)),
                 nofile: service.limits.nofile,
             },
-            stop: StopPolicy { signal: service.stop.signal.name().to_owned(), timeout: service.stop.timeout },
-            cgroup: format!("/groundswell/agent/{}-{}/{pipeline}/{}", host.info.name, host.tag, instance.name()),
+            stop: StopPolicy {
+                signal: service.stop.signal.name().to_owned(),
+                timeout: service.stop.timeout,
+            },
+            cgroup: format!(
+                "/groundswell/agent/{}-{}/{pipeline}/{}",
+                host.info.name,
+                host.tag,
+                instance.name()
+            ),
         })
     }
 
@@ -103,10 +123,19 @@ impl Launch {
 }
 
 fn not_filled(instance: &Instance, text: &str, error: &InterpolationError) -> Refusal {
-    Refusal::new(format!("service {}: `{text}` cannot be filled in: {error}", instance.service), "correct it in swell.toml")
+    Refusal::new(
+        format!("service {}: `{text}` cannot be filled in: {error}", instance.service),
+        "correct it in swell.toml",
+    )
 }
 
-fn variable_of(variable: &Variable, pipeline: &PipelineName, instance: &Instance, id: &str, host: &HostInfo) -> Option<String> {
+fn variable_of(
+    variable: &Variable,
+    pipeline: &PipelineName,
+    instance: &Instance,
+    id: &str,
+    host: &HostInfo,
+) -> Option<String> {
     let info = &host.info;
     Some(match variable {
         Variable::Port(port) => instance.ports.get(port)?.to_string(),
@@ -124,7 +153,12 @@ fn variable_of(variable: &Variable, pipeline: &PipelineName, instance: &Instance
 }
 
 /// Variables by which every instance knows itself.
-fn own_env(pipeline: &PipelineName, instance: &Instance, id: &str, info: &TargetInfo) -> BTreeMap<String, String> {
+fn own_env(
+    pipeline: &PipelineName,
+    instance: &Instance,
+    id: &str,
+    info: &TargetInfo,
+) -> BTreeMap<String, String> {
     let own = [
         ("SWELL_PIPELINE", pipeline.to_string()),
         ("SWELL_SERVICE", instance.service.to_string()),
@@ -147,7 +181,9 @@ fn own_env(pipeline: &PipelineName, instance: &Instance, id: &str, info: &Target
 
 /// A program with a slash in its name is in the release, unless it is absolute.
 fn in_folder(mut command: Vec<String>, folder: &Path) -> Vec<String> {
-    if let Some(program) = command.first_mut().filter(|program| program.contains('/') && !program.starts_with('/')) {
+    if let Some(program) =
+        command.first_mut().filter(|program| program.contains('/') && !program.starts_with('/'))
+    {
         *program = folder.join(&*program).to_string_lossy().into_owned();
     }
     command
@@ -160,7 +196,8 @@ mod tests {
 
     #[test]
     fn relative_program_is_in_the_release() {
-        let command = |program: &str| in_folder(vec![program.to_owned(), "a/b".to_owned()], Path::new("/r"));
+        let command =
+            |program: &str| in_folder(vec![program.to_owned(), "a/b".to_owned()], Path::new("/r"));
         assert_eq!(command("bin/api"), ["/r/bin/api", "a/b"]);
         assert_eq!(command("/bin/sh")[0], "/bin/sh");
         assert_eq!(command("perl")[0], "perl");

@@ -1,4 +1,5 @@
-//! The unpacked layers of images, which all pipelines of a target share. Must not know where layers come from, nor how they are mounted.
+//! The unpacked layers of images, which all pipelines of a target share. Must not know where layers
+//! come from, nor how they are mounted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,10 +17,15 @@ use swell_system::removal::remove_tree;
 
 const SCRATCH: &str = "scratch";
 
-/// The names of the folders of an image's layers, from the bottom up. A folder holds the changes to the layers below, so its name has the
-/// chain id besides the layer's own digest.
+/// The names of the folders of an image's layers, from the bottom up. A folder holds the changes to
+/// the layers below, so its name has the chain id besides the layer's own digest.
 pub(super) fn names(image: &Image) -> Vec<String> {
-    image.layers.iter().zip(image.chain_ids()).map(|(layer, chain)| format!("{}-{}", layer.digest.hex(), chain.hex())).collect()
+    image
+        .layers
+        .iter()
+        .zip(image.chain_ids())
+        .map(|(layer, chain)| format!("{}-{}", layer.digest.hex(), chain.hex()))
+        .collect()
 }
 
 /// The layers of one agent. Cheap to clone.
@@ -41,8 +47,11 @@ impl Layers {
     /// Keeps `names` for `owner`, present or to come. Returns whether that gives up any.
     pub fn keep(&self, owner: &impl ToString, names: BTreeSet<String>) -> bool {
         let mut kept = lock(&self.kept);
-        let before =
-            if names.is_empty() { kept.remove(&owner.to_string()) } else { kept.insert(owner.to_string(), names.clone()) };
+        let before = if names.is_empty() {
+            kept.remove(&owner.to_string())
+        } else {
+            kept.insert(owner.to_string(), names.clone())
+        };
         before.is_some_and(|before| !before.is_subset(&names))
     }
 
@@ -68,12 +77,18 @@ impl Layers {
         }
         remove_tree(&scratch)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&scratch)?;
-        let (plan, file) = (LayerPlan::read(File::open(archive)?, image.layers[index].diff_id)?, File::open(archive)?);
+        let (plan, file) = (
+            LayerPlan::read(File::open(archive)?, image.layers[index].diff_id)?,
+            File::open(archive)?,
+        );
         // A hard link to a file of a lower layer copies that file.
         let bytes_max = image.layers.iter().map(|layer| layer.unpacked_size).sum();
         let layer = scratch.join("layer");
-        let written = write_layer(&self.stack(&names[..index]), &layer, &scratch, move || plan.apply_to_root(file, bytes_max));
-        let kept = written.flatten().and_then(|_| fs::rename(&layer, self.folder.join(&names[index])));
+        let written = write_layer(&self.stack(&names[..index]), &layer, &scratch, move || {
+            plan.apply_to_root(file, bytes_max)
+        });
+        let kept =
+            written.flatten().and_then(|_| fs::rename(&layer, self.folder.join(&names[index])));
         kept.and(remove_tree(&scratch))
     }
 

@@ -1,5 +1,5 @@
-//! How a server of the fleet converges on what it should run, and keeps it running with no server at all.
-//! Must not know of Raft, HTTP handlers or how desired state is computed.
+//! How a server of the fleet converges on what it should run, and keeps it running with no server
+//! at all. Must not know of Raft, HTTP handlers or how desired state is computed.
 //!
 //! - `options`: options of an agent
 //! - `host`: the agent itself: one for each data folder, its session and a task for each pipeline
@@ -54,10 +54,11 @@
 //! | `pipelines/PIPELINE/instances/SERVICE-RUN` | the folders of the shims |
 //! | `stopped/PIPELINE` | an empty file for a pipeline that has left, until state has that |
 //!
-//! Crash points, each passed after what it is called: `agent::desired_saved`, `agent::fetched`, `agent::unpacked`,
-//! `agent::start_recorded`, `agent::started`, `agent::failure_recorded`, `agent::switch_recorded`, `agent::linked`,
-//! `agent::leave_recorded`, `agent::drain_recorded`, `agent::stop_asked`, `agent::cleared`, `agent::forgotten`, `agent::removed`,
-//! `agent::left`, `agent::task_prepared`, `agent::task_committed`, `agent::task_started`, `agent::task_ended`.
+//! Crash points, each passed after what it is called: `agent::desired_saved`, `agent::fetched`,
+//! `agent::unpacked`, `agent::start_recorded`, `agent::started`, `agent::failure_recorded`,
+//! `agent::switch_recorded`, `agent::linked`, `agent::leave_recorded`, `agent::drain_recorded`,
+//! `agent::stop_asked`, `agent::cleared`, `agent::forgotten`, `agent::removed`, `agent::left`,
+//! `agent::task_prepared`, `agent::task_committed`, `agent::task_started`, `agent::task_ended`.
 
 mod ballast;
 mod confinement;

@@ -1,5 +1,5 @@
-//! Answers a server's requests for the output of services, one at a time and beside the session, so that reports never wait for logs. Must
-//! not know how output is kept.
+//! Answers a server's requests for the output of services, one at a time and beside the session, so
+//! that reports never wait for logs. Must not know how output is kept.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,8 @@ use swell_model::{
 };
 use swell_system::clock::unix_ms;
 
-/// The most requests that wait; further ones are dropped, and their readers are told that the target did not answer.
+/// The most requests that wait; further ones are dropped, and their readers are told that the
+/// target did not answer.
 const WAITING_MAX: usize = 32;
 
 const SENT_WITHIN: Duration = Duration::from_secs(10);
@@ -52,18 +53,33 @@ impl LogAnswers {
     }
 }
 
-async fn answer(context: &Context, server: &str, LogRequest { ticket, pipeline, service, start }: LogRequest) {
+async fn answer(
+    context: &Context,
+    server: &str,
+    LogRequest { ticket, pipeline, service, start }: LogRequest,
+) {
     let folder = context.data_dir.join("pipelines").join(pipeline.as_str());
     let page = match start {
-        LogStart::Task(exchange) => Ok(LogPage { task: context.consoles.exchange(exchange).await, ..LogPage::default() }),
+        LogStart::Task(exchange) => {
+            Ok(LogPage { task: context.consoles.exchange(exchange).await, ..LogPage::default() })
+        }
         start => {
-            tokio::task::spawn_blocking(move || logs::read_page(&folder, service.as_ref(), start, Timestamp(unix_ms()))).await
+            tokio::task::spawn_blocking(move || {
+                logs::read_page(&folder, service.as_ref(), start, Timestamp(unix_ms()))
+            })
+            .await
         }
     };
     // Fails only when the agent stops: a struct of plain fields always serializes.
     let Ok(Ok(page)) = page.map(|page| rmp_serde::to_vec_named(&page)) else { return };
     let request = context.servers.http().post(format!("{server}/v1/agents/logs/{ticket}"));
-    if let Err(error) = request.body(page).timeout(SENT_WITHIN).send().await.and_then(reqwest::Response::error_for_status) {
+    if let Err(error) = request
+        .body(page)
+        .timeout(SENT_WITHIN)
+        .send()
+        .await
+        .and_then(reqwest::Response::error_for_status)
+    {
         tracing::debug!(%server, %pipeline, error = %error.without_url(), "failed to send logs");
     }
 }

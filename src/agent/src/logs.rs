@@ -1,5 +1,5 @@
-//! The output of a pipeline's processes on this target as one sequence of lines, also of the last ones that ended: they say why. Blocking
-//! where it reads. Must not know who asks.
+//! The output of a pipeline's processes on this target as one sequence of lines, also of the last
+//! ones that ended: they say why. Blocking where it reads. Must not know who asks.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -11,7 +11,8 @@ use std::{
 use swell_model::{
     ids::ServiceName,
     service_logs::{
-        LOG_LINE_BYTES_MAX, LOG_PAGE_BYTES, LOG_RUNS_MAX, LOG_TAIL_MAX, LogCursor, LogPage, LogPosition, LogStart, ServiceLine,
+        LOG_LINE_BYTES_MAX, LOG_PAGE_BYTES, LOG_RUNS_MAX, LOG_TAIL_MAX, LogCursor, LogPage,
+        LogPosition, LogStart, ServiceLine,
     },
     units::{Millis, Timestamp},
 };
@@ -26,13 +27,17 @@ const ENDED_MAX: usize = 4;
 /// A line that has not ended is shown as it is after so long.
 const PARTIAL_LINE_AFTER: Millis = Millis(500);
 
-/// The most lines that are looked at to find the last ones, since a service may print as fast as they are read.
+/// The most lines that are looked at to find the last ones, since a service may print as fast as
+/// they are read.
 const SCANNED_LINES_MAX: usize = 4 << 20;
 
-/// Keeps the output of the process `name`, whose shim is about to be removed. A failure loses that output and stops nothing.
+/// Keeps the output of the process `name`, whose shim is about to be removed. A failure loses that
+/// output and stops nothing.
 pub(super) async fn keep(pipeline: &Path, name: String) {
     let (shim, ended) = (pipeline.join("instances").join(&name), pipeline.join(ENDED_FOLDER));
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || link_output(&shim, &ended, &name)).await {
+    if let Ok(Err(error)) =
+        tokio::task::spawn_blocking(move || link_output(&shim, &ended, &name)).await
+    {
         tracing::warn!(dir = %pipeline.display(), %error, "failed to keep the output of an instance");
     }
 }
@@ -43,7 +48,10 @@ fn link_output(shim: &Path, ended: &Path, name: &str) -> io::Result<()> {
     }
     let kept = ended.join(name);
     // The older file first, so that a reader in between misses nothing.
-    for file in [ROTATED_FILE, SPOOL_FILE].into_iter().filter(|file| shim.join(file).exists() && !kept.join(file).exists()) {
+    for file in [ROTATED_FILE, SPOOL_FILE]
+        .into_iter()
+        .filter(|file| shim.join(file).exists() && !kept.join(file).exists())
+    {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&kept)?;
         fs::hard_link(shim.join(file), kept.join(file))?;
     }
@@ -61,14 +69,25 @@ fn runs_in(folder: &Path) -> BTreeMap<u64, (ServiceName, PathBuf)> {
 }
 
 /// Reads a page of the output in the folder of a pipeline.
-pub(super) fn read_page(pipeline: &Path, service: Option<&ServiceName>, start: LogStart, now: Timestamp) -> LogPage {
+pub(super) fn read_page(
+    pipeline: &Path,
+    service: Option<&ServiceName>,
+    start: LogStart,
+    now: Timestamp,
+) -> LogPage {
     // In this order, so that a process which ends meanwhile is in one of them.
     let mut runs = runs_in(&pipeline.join("instances"));
     runs.extend(runs_in(&pipeline.join(ENDED_FOLDER)));
     runs.retain(|_, (of, _)| service.is_none_or(|service| service == of));
     let lines_after = |cursor: &LogCursor| {
         let newest = runs.iter().skip(runs.len().saturating_sub(LOG_RUNS_MAX));
-        by_time(newest.map(|(run, (service, dir))| RunLines::open(dir, service, *run, cursor.get(run).copied(), now)).collect())
+        by_time(
+            newest
+                .map(|(run, (service, dir))| {
+                    RunLines::open(dir, service, *run, cursor.get(run).copied(), now)
+                })
+                .collect(),
+        )
     };
     let mut next = match start {
         LogStart::After(cursor) => cursor,
@@ -92,7 +111,11 @@ pub(super) fn read_page(pipeline: &Path, service: Option<&ServiceName>, start: L
 }
 
 /// The cursor before the last `count` of the lines from `since` on.
-fn before_tail(lines: impl Iterator<Item = (ServiceLine, LogPosition)>, count: usize, since: Timestamp) -> LogCursor {
+fn before_tail(
+    lines: impl Iterator<Item = (ServiceLine, LogPosition)>,
+    count: usize,
+    since: Timestamp,
+) -> LogCursor {
     let (mut cursor, mut tail) = (LogCursor::new(), VecDeque::new());
     for (line, end) in lines.take(SCANNED_LINES_MAX) {
         tail.push_back((line.run, end));
@@ -105,7 +128,10 @@ fn before_tail(lines: impl Iterator<Item = (ServiceLine, LogPosition)>, count: u
 fn by_time(runs: Vec<RunLines>) -> impl Iterator<Item = (ServiceLine, LogPosition)> {
     let mut runs: Vec<_> = runs.into_iter().map(Iterator::peekable).collect();
     std::iter::from_fn(move || {
-        let (_, first) = runs.iter_mut().filter_map(|run| Some((run.peek()?.0.at, run))).min_by_key(|(at, _)| *at)?;
+        let (_, first) = runs
+            .iter_mut()
+            .filter_map(|run| Some((run.peek()?.0.at, run)))
+            .min_by_key(|(at, _)| *at)?;
         first.next()
     })
 }
@@ -124,20 +150,44 @@ struct RunLines {
 }
 
 impl RunLines {
-    fn open(dir: &Path, service: &ServiceName, run: u64, after: Option<LogPosition>, now: Timestamp) -> Self {
+    fn open(
+        dir: &Path,
+        service: &ServiceName,
+        run: u64,
+        after: Option<LogPosition>,
+        now: Timestamp,
+    ) -> Self {
         let position = after.unwrap_or_default();
         let reader = SpoolReader::open(dir, position.frame);
-        Self { reader, service: service.clone(), run, frame: None, position, is_resumed: after.is_some(), now }
+        Self {
+            reader,
+            service: service.clone(),
+            run,
+            frame: None,
+            position,
+            is_resumed: after.is_some(),
+            now,
+        }
     }
 
     fn next_frame(&mut self) -> Option<Frame> {
-        let damaged = |error: &_| tracing::debug!(%error, "failed to read the output of an instance");
+        let damaged =
+            |error: &_| tracing::debug!(%error, "failed to read the output of an instance");
         self.frame.take().or_else(|| self.reader.next_frame().inspect_err(damaged).ok()?)
     }
 
     fn line(&self, (at, stream): (Timestamp, Stream), bytes: &[u8]) -> (ServiceLine, LogPosition) {
         let text = String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(bytes)).into_owned();
-        (ServiceLine { at, service: self.service.clone(), run: self.run, stderr: stream != Stream::Stdout, text }, self.position)
+        (
+            ServiceLine {
+                at,
+                service: self.service.clone(),
+                run: self.run,
+                stderr: stream != Stream::Stdout,
+                text,
+            },
+            self.position,
+        )
     }
 }
 
@@ -148,7 +198,9 @@ impl Iterator for RunLines {
         let (mut bytes, mut begun) = (Vec::new(), None);
         loop {
             let Some(frame) = self.next_frame() else {
-                let is_old = |(at, _): &(Timestamp, Stream)| at.0.abs_diff(self.now.0) >= PARTIAL_LINE_AFTER.0;
+                let is_old = |(at, _): &(Timestamp, Stream)| {
+                    at.0.abs_diff(self.now.0) >= PARTIAL_LINE_AFTER.0
+                };
                 return begun.filter(is_old).map(|begun| self.line(begun, &bytes));
             };
             let first = *begun.get_or_insert((frame.at, frame.stream));
@@ -161,9 +213,10 @@ impl Iterator for RunLines {
                 self.position = LogPosition { frame: frame.offset, within: 0 };
                 if self.is_resumed {
                     self.frame = Some(frame);
-                    return Some(
-                        self.line((first.0, Stream::Note), b"(output is missing here: it was written faster than it was read)"),
-                    );
+                    return Some(self.line(
+                        (first.0, Stream::Note),
+                        b"(output is missing here: it was written faster than it was read)",
+                    ));
                 }
             }
             let rest = frame.bytes.get(self.position.within as usize..).unwrap_or_default();
@@ -215,17 +268,26 @@ mod tests {
     #[test]
     fn lines_of_services_are_joined_merged_and_read_once() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut web, mut worker) = (spool(dir.path(), "web-1", 1 << 20), spool(dir.path(), "mail-worker-2", 1 << 20));
+        let (mut web, mut worker) =
+            (spool(dir.path(), "web-1", 1 << 20), spool(dir.path(), "mail-worker-2", 1 << 20));
         web(1, b"a\nb\ncaf\xc3");
         worker(2, b"d\n");
         web(3, b"\xa9\ne\nhalf");
         let mut start = LogStart::Tail { lines: 4, age_max: None };
         assert_eq!(read(dir.path(), &mut start, 4), ["b", "café", "d", "e"]);
-        assert_eq!(read(dir.path(), &mut LogStart::Tail { lines: 9, age_max: Some(Millis(2)) }, 4), ["d", "e"]);
+        assert_eq!(
+            read(dir.path(), &mut LogStart::Tail { lines: 9, age_max: Some(Millis(2)) }, 4),
+            ["d", "e"]
+        );
         web(5, b"way\nprompt");
         assert_eq!(read(dir.path(), &mut start, 6), ["halfway"]);
         assert_eq!(read(dir.path(), &mut start, 600), ["prompt"]);
-        assert_eq!(read_page(dir.path(), Some(&"mail-worker".parse().unwrap()), ALL, Timestamp(9)).lines.len(), 1);
+        assert_eq!(
+            read_page(dir.path(), Some(&"mail-worker".parse().unwrap()), ALL, Timestamp(9))
+                .lines
+                .len(),
+            1
+        );
     }
 
     #[test]

@@ -1,6 +1,8 @@
-//! Answers services that ask for their flags, in OpenFeature's remote evaluation protocol (OFREP, github.com/open-feature/protocol).
+//! Answers services that ask for their flags, in OpenFeature's remote evaluation protocol (OFREP,
+//! github.com/open-feature/protocol).
 //!
-//! The first segment of the path is the token of a deployment: `POST /TOKEN/ofrep/v1/evaluate/flags[/KEY]`.
+//! The first segment of the path is the token of a deployment:
+//! `POST /TOKEN/ofrep/v1/evaluate/flags[/KEY]`.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -31,7 +33,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Serves `listener` until the future is dropped.
 pub(super) async fn serve(listener: TcpListener, flags: Arc<Flags>) {
-    let (mut connections, mut oldest_first) = (JoinSet::new(), std::collections::VecDeque::<tokio::task::AbortHandle>::new());
+    let (mut connections, mut oldest_first) =
+        (JoinSet::new(), std::collections::VecDeque::<tokio::task::AbortHandle>::new());
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -39,7 +42,9 @@ pub(super) async fn serve(listener: TcpListener, flags: Arc<Flags>) {
         };
         while connections.try_join_next().is_some() {}
         oldest_first.retain(|connection| !connection.is_finished());
-        oldest_first.drain(..oldest_first.len().saturating_sub(CONNECTIONS_MAX - 1)).for_each(|oldest| oldest.abort());
+        oldest_first
+            .drain(..oldest_first.len().saturating_sub(CONNECTIONS_MAX - 1))
+            .for_each(|oldest| oldest.abort());
         let flags = Arc::clone(&flags);
         let service = service_fn(move |request| answer(Arc::clone(&flags), request));
         let connection = http1::Builder::new()
@@ -51,16 +56,25 @@ pub(super) async fn serve(listener: TcpListener, flags: Arc<Flags>) {
     }
 }
 
-async fn answer(flags: Arc<Flags>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn answer(
+    flags: Arc<Flags>,
+    request: Request<Incoming>,
+) -> Result<Response<Full<Bytes>>, Infallible> {
     let (head, body) = request.into_parts();
-    let body = timeout(IDLE_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await.ok().and_then(Result::ok);
+    let body = timeout(IDLE_MAX, Limited::new(body, BODY_BYTES_MAX).collect())
+        .await
+        .ok()
+        .and_then(Result::ok);
     let (status, value) = match head.method {
-        Method::POST => evaluate(&flags, head.uri.path(), body.map(|body| body.to_bytes()).as_deref()),
+        Method::POST => {
+            evaluate(&flags, head.uri.path(), body.map(|body| body.to_bytes()).as_deref())
+        }
         _ => (StatusCode::METHOD_NOT_ALLOWED, json!({ "errorDetails": "OFREP takes only POST" })),
     };
     let text = value.to_string();
-    let tag =
-        HeaderValue::from_str(&format!("\"{}\"", Digest::of(text.as_bytes()).hex())).ok().filter(|_| value["flags"].is_array());
+    let tag = HeaderValue::from_str(&format!("\"{}\"", Digest::of(text.as_bytes()).hex()))
+        .ok()
+        .filter(|_| value["flags"].is_array());
     let is_known = tag.is_some() && head.headers.get(IF_NONE_MATCH) == tag.as_ref();
     let mut response = Response::new(Full::from(if is_known { String::new() } else { text }));
     *response.status_mut() = if is_known { StatusCode::NOT_MODIFIED } else { status };
@@ -71,7 +85,8 @@ async fn answer(flags: Arc<Flags>, request: Request<Incoming>) -> Result<Respons
 
 fn evaluate(flags: &Flags, path: &str, body: Option<&[u8]>) -> (StatusCode, Value) {
     let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
-    let Some(deployment) = segments.first().and_then(|token| flags.address().deployment_of(token)) else {
+    let Some(deployment) = segments.first().and_then(|token| flags.address().deployment_of(token))
+    else {
         return (
             StatusCode::UNAUTHORIZED,
             json!({ "errorDetails": "use the value of OFREP_ENDPOINT as the provider's base URL" }),
@@ -80,23 +95,36 @@ fn evaluate(flags: &Flags, path: &str, body: Option<&[u8]>) -> (StatusCode, Valu
     let key = match segments[1..] {
         ["ofrep", "v1", "evaluate", "flags"] => None,
         ["ofrep", "v1", "evaluate", "flags", key] => Some(key),
-        _ => return (StatusCode::NOT_FOUND, json!({ "errorDetails": "there is no such endpoint" })),
+        _ => {
+            return (StatusCode::NOT_FOUND, json!({ "errorDetails": "there is no such endpoint" }));
+        }
     };
-    let request = body.and_then(|body| if body.is_empty() { Some(Value::Null) } else { serde_json::from_slice(body).ok() });
+    let request = body.and_then(|body| {
+        if body.is_empty() { Some(Value::Null) } else { serde_json::from_slice(body).ok() }
+    });
     let Some(request) = request else {
         return (
             StatusCode::BAD_REQUEST,
             failure(key.unwrap_or_default(), "PARSE_ERROR", "the body is not JSON of up to 64 KiB"),
         );
     };
-    let (user, values) = (request["context"]["targetingKey"].as_str().filter(|user| !user.is_empty()), flags.of(&deployment));
+    let (user, values) = (
+        request["context"]["targetingKey"].as_str().filter(|user| !user.is_empty()),
+        flags.of(&deployment),
+    );
     let mut all = values.iter().flat_map(|values| &values.flags);
     let Some(key) = key else {
-        return (StatusCode::OK, json!({ "flags": all.map(|(name, flag)| one(name, flag, user).1).collect::<Vec<_>>() }));
+        return (
+            StatusCode::OK,
+            json!({ "flags": all.map(|(name, flag)| one(name, flag, user).1).collect::<Vec<_>>() }),
+        );
     };
     match all.find(|(name, _)| name.as_str() == key) {
         Some((name, flag)) => one(name, flag, user),
-        None => (StatusCode::NOT_FOUND, failure(key, "FLAG_NOT_FOUND", "this deployment has no such flag")),
+        None => (
+            StatusCode::NOT_FOUND,
+            failure(key, "FLAG_NOT_FOUND", "this deployment has no such flag"),
+        ),
     }
 }
 
@@ -108,7 +136,10 @@ fn one(name: &FlagName, flag: &Flag, user: Option<&str>) -> (StatusCode, Value) 
         );
     };
     let value = if flag.is_boolean() { json!(found.variant == ON) } else { json!(found.variant) };
-    (StatusCode::OK, json!({ "key": name, "value": value, "variant": found.variant, "reason": found.reason }))
+    (
+        StatusCode::OK,
+        json!({ "key": name, "value": value, "variant": found.variant, "reason": found.reason }),
+    )
 }
 
 fn failure(key: &str, code: &str, details: &str) -> Value {

@@ -16,17 +16,20 @@ use swell_system::{checksummed_file, files::FileError};
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AgentOptions {
-    /// The target that it serves. [`super::Agent::open`] fills in the agent's version and its peer key.
+    /// The target that it serves. [`super::Agent::open`] fills in the agent's version and its peer
+    /// key.
     pub info: TargetInfo,
     /// Where everything is kept, for this agent alone.
     pub data_dir: PathBuf,
-    /// Bytes that stay free on the disk of `data_dir`, beyond what `system::disk_space` reserves anyway.
+    /// Bytes that stay free on the disk of `data_dir`, beyond what `system::disk_space` reserves
+    /// anyway.
     #[serde(default)]
     pub reserve: ByteSize,
     /// The port on which it serves pieces of artifacts to other agents. 0 turns that off.
     #[serde(default)]
     pub peer_port: u16,
-    /// The most bytes a second that it sends to other agents. None for the default of a target or of a cache.
+    /// The most bytes a second that it sends to other agents. None for the default of a target or
+    /// of a cache.
     #[serde(default)]
     pub upload_rate: Option<ByteSize>,
     /// The size of its store, if it is a regional cache.
@@ -93,7 +96,8 @@ pub struct Timing {
     pub fetch_most: Millis,
     /// First wait before another session is tried; the wait itself is random, up to this.
     pub session_first: Millis,
-    /// Longest wait before that: a target whose agent is away for longer than `TARGET_GRACE` counts as lost.
+    /// Longest wait before that: a target whose agent is away for longer than `TARGET_GRACE` counts
+    /// as lost.
     pub session_most: Millis,
 }
 
@@ -134,10 +138,14 @@ pub enum AgentError {
     #[error("failed to apply `[policy]` and `service_data`")]
     Policy(#[from] PolicyError),
     /// Instances would not be isolated.
-    #[error("instances cannot be isolated here ({0}); run the agent as root; `swell doctor` shows what is missing")]
+    #[error(
+        "instances cannot be isolated here ({0}); run the agent as root; `swell doctor` shows what is missing"
+    )]
     NotIsolated(String),
     /// The target was not drained, or not to the end.
-    #[error("failed to drain this target: {0}; what has not stopped keeps running, so see the log above and try again")]
+    #[error(
+        "failed to drain this target: {0}; what has not stopped keeps running, so see the log above and try again"
+    )]
     Drain(String),
     /// The key toward other agents cannot be made.
     #[error("failed to make the agent's peer key")]

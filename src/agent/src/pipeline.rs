@@ -1,5 +1,5 @@
-//! One pipeline on this target: a task that asks the rules for the next step, takes it, and otherwise sleeps until something happens.
-//! Must not know of sessions, nor how a step is taken.
+//! One pipeline on this target: a task that asks the rules for the next step, takes it, and
+//! otherwise sleeps until something happens. Must not know of sessions, nor how a step is taken.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,7 +43,8 @@ use swell_system::{checksummed_file, error_chain::chain, files::FileError};
 const EVENTS_MAX: usize = 64;
 /// The pause after a step that failed, such as on a full disk.
 pub(super) const FAILED_STEP_PAUSE: Duration = Duration::from_secs(1);
-/// After so many steps without a pause something is wrong with the rules: slow down rather than spin.
+/// After so many steps without a pause something is wrong with the rules: slow down rather than
+/// spin.
 const STEPS_MAX: u32 = 200;
 
 /// An error of a step; the step is repeated after a pause.
@@ -99,9 +100,11 @@ pub(super) struct Pipeline {
     /// Details of failures, by the ids of instances.
     pub(super) last: BTreeMap<u64, LastSeen>,
     pub(super) watchers: BTreeMap<u64, Watcher>,
-    /// Instances that were found running and whose first probe has no answer yet. Until then nothing is reported.
+    /// Instances that were found running and whose first probe has no answer yet. Until then
+    /// nothing is reported.
     pub(super) unprobed: BTreeSet<u64>,
-    /// Of instances whose departure is to be confirmed: the first version of the report that shows it.
+    /// Of instances whose departure is to be confirmed: the first version of the report that shows
+    /// it.
     pub(super) departures: BTreeMap<u64, u64>,
     /// `None` before the first report.
     confirmed: Option<watch::Receiver<Confirmed>>,
@@ -212,7 +215,10 @@ impl Pipeline {
             on_disk: &self.on_disk,
             lacks_layers: self.lacks_layers,
             is_refused: self.refusal().is_some(),
-            lacks_secrets: self.desired.release().is_some_and(|release| self.secrets.lacks(release, self.assigned_by)),
+            lacks_secrets: self
+                .desired
+                .release()
+                .is_some_and(|release| self.secrets.lacks(release, self.assigned_by)),
             fetching: self.fetching.is_some(),
             hold_until: self.hold_until,
             ports_elsewhere: &self.ports_elsewhere,
@@ -222,7 +228,8 @@ impl Pipeline {
 
     /// Takes steps until there is none; returns when there may be one again.
     async fn reconcile(&mut self, stop: &CancellationToken) -> Option<u64> {
-        let soon = |pipeline: &Self| Some(pipeline.context.now() + FAILED_STEP_PAUSE.as_millis() as u64);
+        let soon =
+            |pipeline: &Self| Some(pipeline.context.now() + FAILED_STEP_PAUSE.as_millis() as u64);
         // Before any report answers it: the present instances must not pass for new ones.
         if let Some(AssignedBy::Restart(number)) = self.assigned_by
             && self.journal.restart != Some(number)
@@ -230,7 +237,8 @@ impl Pipeline {
             let mut journal = self.journal.clone();
             let view = self.view();
             journal.begin_restart(number, |instance| {
-                !self.is_healing || decide::instance_state(&view, instance) != Some(InstanceState::Serving)
+                !self.is_healing
+                    || decide::instance_state(&view, instance) != Some(InstanceState::Serving)
             });
             self.commit_best_effort(journal).await;
         }
@@ -271,17 +279,25 @@ impl Pipeline {
         soon(self)
     }
 
-    /// Keeps the layers that this pipeline needs, has those removed that it gave up, and notes whether any is missing.
+    /// Keeps the layers that this pipeline needs, has those removed that it gave up, and notes
+    /// whether any is missing.
     fn keep_layers(&mut self) {
-        let desired: Vec<String> =
-            self.desired.release().into_iter().flat_map(DesiredRelease::images).flat_map(layers::names).collect();
+        let desired: Vec<String> = self
+            .desired
+            .release()
+            .into_iter()
+            .flat_map(DesiredRelease::images)
+            .flat_map(layers::names)
+            .collect();
         let (store, mut kept) = (self.context.layers.clone(), self.journal.layers());
         kept.extend(desired.iter().cloned());
         let has_given_up = store.keep(&self.name, kept);
         self.lacks_layers = !desired.iter().all(|name| store.has(name));
         if has_given_up {
             tokio::task::spawn_blocking(move || {
-                store.sweep().inspect_err(|error| tracing::warn!(%error, "failed to remove unused layers"))
+                store
+                    .sweep()
+                    .inspect_err(|error| tracing::warn!(%error, "failed to remove unused layers"))
             });
         }
     }
@@ -290,7 +306,8 @@ impl Pipeline {
         // A release that is deployed once more is tried once more, also where it failed before.
         let is_new_attempt = by.is_some_and(|by| by.is_new_attempt(self.assigned_by));
         (self.assigned_by, self.is_healing) = (by, is_healing);
-        // On disk that goes with the next change; after a restart before that, `recover` does the same.
+        // On disk that goes with the next change; after a restart before that, `recover` does the
+        // same.
         self.journal.follow(desired.release(), by);
         if self.desired.is_same_release(&desired) && !is_new_attempt {
             self.desired = desired;
@@ -316,9 +333,11 @@ impl Pipeline {
                 self.unprobed.remove(&id);
                 let mut turns_unhealthy = false;
                 if let Process::Up { passing_since, failures, passed, .. } = &mut observed.process {
-                    turns_unhealthy =
-                        *passed && *failures < probe_state.failures && probe_state.failures == decide::UNHEALTHY_AFTER_FAILURES;
-                    (*passing_since, *failures, *passed) = (probe_state.passing_since, probe_state.failures, probe_state.passed);
+                    turns_unhealthy = *passed
+                        && *failures < probe_state.failures
+                        && probe_state.failures == decide::UNHEALTHY_AFTER_FAILURES;
+                    (*passing_since, *failures, *passed) =
+                        (probe_state.passing_since, probe_state.failures, probe_state.passed);
                 }
                 if let Some(answer) = probe_state.answer {
                     self.last.entry(id).or_default().probe = Some(self.secrets.mask(answer));
@@ -342,7 +361,12 @@ impl Pipeline {
             Process::Up { since, stopping, .. } => (since, stopping),
             Process::Down { .. } => (now, false),
         };
-        let (deaths, restart_at) = decide::after_end(observed.deaths, now.saturating_sub(since), now, &self.context.timing);
+        let (deaths, restart_at) = decide::after_end(
+            observed.deaths,
+            now.saturating_sub(since),
+            now,
+            &self.context.timing,
+        );
         observed.deaths = deaths;
         (observed.process, observed.died) = (Process::Down { restart_at }, false);
         if was_asked {
@@ -350,7 +374,8 @@ impl Pipeline {
         }
         let dir = self.dir_of(&instance);
         let vanished = record.is_none();
-        let looked = move || (failure_details::output_tail(&dir), vanished && runtime::is_disk_full(&dir));
+        let looked =
+            move || (failure_details::output_tail(&dir), vanished && runtime::is_disk_full(&dir));
         let (output, disk_full) = tokio::task::spawn_blocking(looked).await.unwrap_or_default();
         let last = self.last.entry(id).or_default();
         (last.exit, last.output, last.disk_full) = (record, output, disk_full);
@@ -359,7 +384,9 @@ impl Pipeline {
         }
         let failure = failure_details::failure_of(&instance, decide::Fault::Died, last);
         tracing::warn!(pipeline = %self.name, release = %instance.release, instance = instance.name(), exit = failure.exit, "instance died");
-        if instance.role == Role::Current && self.desired.release().is_some_and(|release| instance.is_of(release)) {
+        if instance.role == Role::Current
+            && self.desired.release().is_some_and(|release| instance.is_of(release))
+        {
             let output = last.output.clone();
             self.record_failure(Some(instance.run), false, failure).await;
             self.upload_output(instance.release, output);
@@ -377,19 +404,32 @@ impl Pipeline {
                     }
                     // It may be desired again by now: then it is fetched again.
                     Err(_) if was_stopped => {}
-                    Err(error) if self.desired.release().is_some_and(|release| release.artifact == digest) => {
+                    Err(error)
+                        if self
+                            .desired
+                            .release()
+                            .is_some_and(|release| release.artifact == digest) =>
+                    {
                         self.on_fetch_failed(error).await
                     }
                     Err(_) => {}
                 }
             }
-            Event::SecretsFetched(release, result) => self.on_secrets_fetched(&release, result).await,
+            Event::SecretsFetched(release, result) => {
+                self.on_secrets_fetched(&release, result).await
+            }
             Event::Uploaded(release, kept) => {
                 self.uploads_output = false;
                 let Some(digest) = kept else { return };
-                self.uploaded_output = Some(UploadedOutput { release: release.clone(), digest, at: self.context.now() });
+                self.uploaded_output = Some(UploadedOutput {
+                    release: release.clone(),
+                    digest,
+                    at: self.context.now(),
+                });
                 let mut journal = self.journal.clone();
-                if let Some(attempt) = journal.attempt.as_mut().filter(|attempt| attempt.release == release) {
+                if let Some(attempt) =
+                    journal.attempt.as_mut().filter(|attempt| attempt.release == release)
+                {
                     attempt.failure.output_blob = Some(digest);
                     self.commit_best_effort(journal).await;
                 }
@@ -416,11 +456,21 @@ impl Pipeline {
         tracing::warn!(pipeline = %self.name, %error, retry_in_ms = wait_ms, "failed to fetch the release");
         self.hold_until = self.context.now() + wait_ms;
         let failed = !error.retryable;
-        self.record_failure(None, failed, failure_details::failure_without_instance(error.reason, error.hint)).await;
+        self.record_failure(
+            None,
+            failed,
+            failure_details::failure_without_instance(error.reason, error.hint),
+        )
+        .await;
     }
 
     /// Records what went wrong with the desired release.
-    pub(super) async fn record_failure(&mut self, run: Option<u64>, failed: bool, mut failure: TargetFailure) {
+    pub(super) async fn record_failure(
+        &mut self,
+        run: Option<u64>,
+        failed: bool,
+        mut failure: TargetFailure,
+    ) {
         let Some(release) = self.desired.release() else { return };
         failure.output_blob = run.and_then(|_| self.uploaded_output_of(&release.release));
         let mut journal = self.journal.clone();
@@ -428,7 +478,8 @@ impl Pipeline {
         self.commit_best_effort(journal).await;
     }
 
-    /// Records, or where that fails goes on with it in memory: what is only reported must not stop anything.
+    /// Records, or where that fails goes on with it in memory: what is only reported must not stop
+    /// anything.
     pub(super) async fn commit_best_effort(&mut self, journal: Journal) {
         if let Err(error) = self.commit(journal.clone()).await {
             self.log_failed_step(&error);
@@ -439,7 +490,9 @@ impl Pipeline {
     /// Puts the journal on the disk; only then it counts.
     pub(super) async fn commit(&mut self, journal: Journal) -> Result<(), StepError> {
         let path = self.folder.join("journal");
-        let written = tokio::task::spawn_blocking(move || checksummed_file::save(&path, MAGIC, &journal).map(|()| journal));
+        let written = tokio::task::spawn_blocking(move || {
+            checksummed_file::save(&path, MAGIC, &journal).map(|()| journal)
+        });
         self.journal = written.await.map_err(|_| StepError::Stopping)??;
         self.context.ports.record(&self.name, &self.journal);
         Ok(())
@@ -468,7 +521,11 @@ impl Pipeline {
             })
         });
         let desired = self.desired.release();
-        let attempt = self.journal.attempt.as_ref().filter(|attempt| desired.is_some_and(|release| attempt.is_of(release)));
+        let attempt = self
+            .journal
+            .attempt
+            .as_ref()
+            .filter(|attempt| desired.is_some_and(|release| attempt.is_of(release)));
         let report = Report {
             pipeline: self.name.clone(),
             progress,
@@ -492,10 +549,18 @@ impl Pipeline {
         if self.confirmed.is_none() {
             self.confirmed = self.context.reports.confirmed(&self.name);
         }
-        let Some(confirmed) = self.confirmed.as_mut().map(|confirmed| *confirmed.borrow_and_update()) else { return };
+        let Some(confirmed) =
+            self.confirmed.as_mut().map(|confirmed| *confirmed.borrow_and_update())
+        else {
+            return;
+        };
         let (journal, observed) = (&self.journal, &mut self.observed);
         self.departures.retain(|id, version| {
-            let Some(instance) = journal.instance(*id).filter(|instance| instance.role == Role::Leaving) else { return false };
+            let Some(instance) =
+                journal.instance(*id).filter(|instance| instance.role == Role::Leaving)
+            else {
+                return false;
+            };
             let is_confirmed = decide::is_confirmed(instance.departure, *version, confirmed);
             if let Some(observed) = observed.get_mut(id) {
                 observed.confirmed |= is_confirmed;

@@ -1,5 +1,5 @@
-//! `[policy]` of the agent's file: what the operator of this target lets services do. Pure. Nothing that a server sends changes it. Must
-//! not know how it is enforced.
+//! `[policy]` of the agent's file: what the operator of this target lets services do. Pure. Nothing
+//! that a server sends changes it. Must not know how it is enforced.
 
 use std::{
     collections::BTreeMap,
@@ -17,8 +17,19 @@ use swell_model::{
 use swell_sandbox::shim::{is_capability, is_system_call};
 
 /// Root runs or believes what is in these, so no data of services may lie in or around them.
-const SYSTEM_FOLDERS: [&str; 11] =
-    ["/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run/systemd", "/sbin", "/sys", "/usr"];
+const SYSTEM_FOLDERS: [&str; 11] = [
+    "/bin",
+    "/boot",
+    "/dev",
+    "/etc",
+    "/lib",
+    "/lib64",
+    "/proc",
+    "/run/systemd",
+    "/sbin",
+    "/sys",
+    "/usr",
+];
 
 /// Bounds for all services on a target, and grants to those of single pipelines.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -26,7 +37,8 @@ const SYSTEM_FOLDERS: [&str; 11] =
 pub struct Policy {
     /// The range from which each pipeline gets the id of its user and group.
     pub(super) ids: IdRange,
-    /// The most memory of one instance, also of one that sets no limit. Never more than the machine has.
+    /// The most memory of one instance, also of one that sets no limit. Never more than the machine
+    /// has.
     pub(super) memory_max: Option<ByteSize>,
     /// The most processes and threads of one instance, also of one that sets no limit.
     pub(super) pids_max: u64,
@@ -37,7 +49,8 @@ pub struct Policy {
 
 impl Default for Policy {
     fn default() -> Self {
-        // Above the ids of people, of /etc/subuid and of systemd's containers, and below those that some programs take for negative.
+        // Above the ids of people, of /etc/subuid and of systemd's containers, and below those that
+        // some programs take for negative.
         let ids = IdRange { first: 0x7000_0000, last: 0x70ff_ffff };
         Self { ids, memory_max: None, pids_max: 8192, allow_run: true, grant: BTreeMap::new() }
     }
@@ -55,9 +68,12 @@ impl TryFrom<String> for IdRange {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let range =
-            text.split_once('-').and_then(|(first, last)| Some(Self { first: first.parse().ok()?, last: last.parse().ok()? }));
-        let range = range.filter(|range| 1000 <= range.first && range.first <= range.last && range.last < 1 << 31);
+        let range = text.split_once('-').and_then(|(first, last)| {
+            Some(Self { first: first.parse().ok()?, last: last.parse().ok()? })
+        });
+        let range = range.filter(|range| {
+            1000 <= range.first && range.first <= range.last && range.last < 1 << 31
+        });
         range.ok_or("write FIRST-LAST, such as \"61000-61999\", between 1000 and 2147483647")
     }
 }
@@ -93,15 +109,26 @@ pub enum PolicyError {
 }
 
 impl Policy {
-    /// Checks the grants. `service_data` holds a folder for each pipeline; `private` are the agent's own files and folders.
-    pub(super) fn check(&self, service_data: &Path, private: &[PathBuf]) -> Result<(), PolicyError> {
-        let trusted = || SYSTEM_FOLDERS.iter().map(Path::new).chain(private.iter().map(PathBuf::as_path));
+    /// Checks the grants. `service_data` holds a folder for each pipeline; `private` are the
+    /// agent's own files and folders.
+    pub(super) fn check(
+        &self,
+        service_data: &Path,
+        private: &[PathBuf],
+    ) -> Result<(), PolicyError> {
+        let trusted =
+            || SYSTEM_FOLDERS.iter().map(Path::new).chain(private.iter().map(PathBuf::as_path));
         check_apart(service_data, trusted())?;
         for grant in self.grant.values() {
-            if let Some(path) = grant.data_roots.iter().chain(&grant.read_only).find(|path| !is_plain(path)) {
+            if let Some(path) =
+                grant.data_roots.iter().chain(&grant.read_only).find(|path| !is_plain(path))
+            {
                 return Err(PolicyError::Path(path.clone()));
             }
-            grant.data_roots.iter().try_for_each(|root| check_apart(root, trusted().chain([service_data])))?;
+            grant
+                .data_roots
+                .iter()
+                .try_for_each(|root| check_apart(root, trusted().chain([service_data])))?;
             if let Some(name) = grant.capabilities.iter().find(|name| !is_capability(name)) {
                 return Err(PolicyError::Capability(name.clone()));
             }
@@ -121,7 +148,8 @@ impl Policy {
         self.grant.values().flat_map(|grant| &grant.data_roots)
     }
 
-    /// Refuses a service that asks for more than its pipeline may have. `own_data` is the pipeline's folder for data.
+    /// Refuses a service that asks for more than its pipeline may have. `own_data` is the
+    /// pipeline's folder for data.
     pub(super) fn admit(
         &self,
         pipeline: &PipelineName,
@@ -133,45 +161,75 @@ impl Policy {
         let refuse = |what: String, instead: &str, setting: String| {
             Err(Refusal {
                 reason: format!("this target's policy refuses service {name} of {pipeline} {what}"),
-                hint: format!("{instead} in swell.toml, or ask the target's operator for {setting} in the agent's file"),
+                hint: format!(
+                    "{instead} in swell.toml, or ask the target's operator for {setting} in the agent's file"
+                ),
             })
         };
         let granted = |line: String| format!("`{line}` under `[policy.grant.\"{pipeline}\"]`");
         if let Some(user) = service.user.as_ref().filter(|user| !grant.users.contains(user)) {
-            return refuse(format!("the user `{user}`"), "remove `user`", granted(format!("users = [{user:?}]")));
+            return refuse(
+                format!("the user `{user}`"),
+                "remove `user`",
+                granted(format!("users = [{user:?}]")),
+            );
         }
         for port in service.ports.values() {
             if let Port::Fixed(port) = port
                 && !grant.ports.contains(port)
             {
-                return refuse(format!("the fixed port {port}"), "write \"auto\"", granted(format!("ports = [{port}]")));
+                return refuse(
+                    format!("the fixed port {port}"),
+                    "write \"auto\"",
+                    granted(format!("ports = [{port}]")),
+                );
             }
         }
         for folder in &service.data {
             let path = own_data.join(folder);
-            let is_inside = path.starts_with(own_data) || grant.data_roots.iter().any(|root| path.starts_with(root));
+            let is_inside = path.starts_with(own_data)
+                || grant.data_roots.iter().any(|root| path.starts_with(root));
             if !is_inside || !is_plain(&path) {
                 let instead = "name a folder such as \"state\", which is `${data}/state`,";
-                return refuse(format!("the data folder {folder}"), instead, granted("data_roots".to_owned()));
+                return refuse(
+                    format!("the data folder {folder}"),
+                    instead,
+                    granted("data_roots".to_owned()),
+                );
             }
         }
-        if let Some((asked, most)) = service.limits.memory.zip(self.memory_max).filter(|(asked, most)| asked.0 > most.0) {
+        if let Some((asked, most)) =
+            service.limits.memory.zip(self.memory_max).filter(|(asked, most)| asked.0 > most.0)
+        {
             let setting = "more memory or a higher `policy.memory_max`".to_owned();
-            return refuse(format!("{asked} of memory: the most is {most}"), "lower `limits.memory`", setting);
+            return refuse(
+                format!("{asked} of memory: the most is {most}"),
+                "lower `limits.memory`",
+                setting,
+            );
         }
         if let Some(asked) = service.limits.pids.filter(|asked| *asked > self.pids_max) {
             let setting = "a higher `policy.pids_max`".to_owned();
-            return refuse(format!("{asked} processes: the most is {}", self.pids_max), "lower `limits.pids`", setting);
+            return refuse(
+                format!("{asked} processes: the most is {}", self.pids_max),
+                "lower `limits.pids`",
+                setting,
+            );
         }
         Ok(())
     }
 }
 
 fn is_plain(path: &Path) -> bool {
-    path.is_absolute() && path.parent().is_some() && !path.components().any(|part| part == Component::ParentDir)
+    path.is_absolute()
+        && path.parent().is_some()
+        && !path.components().any(|part| part == Component::ParentDir)
 }
 
-fn check_apart<'a>(root: &Path, mut others: impl Iterator<Item = &'a Path>) -> Result<(), PolicyError> {
+fn check_apart<'a>(
+    root: &Path,
+    mut others: impl Iterator<Item = &'a Path>,
+) -> Result<(), PolicyError> {
     let overlapping = others.find(|other| root.starts_with(other) || other.starts_with(root));
     overlapping.map_or(Ok(()), |other| Err(PolicyError::Overlap(root.to_owned(), other.to_owned())))
 }
@@ -190,13 +248,20 @@ mod tests {
         let admits = |pipeline: &str, folder: &str| {
             let service = Service { data: vec![folder.to_owned()], ..Service::default() };
             policy
-                .admit(&pipeline.parse().unwrap(), &"api".parse().unwrap(), &service, &Path::new("/data").join(pipeline))
+                .admit(
+                    &pipeline.parse().unwrap(),
+                    &"api".parse().unwrap(),
+                    &service,
+                    &Path::new("/data").join(pipeline),
+                )
                 .is_ok()
         };
         for folder in ["state", "a/b", "/data/shop", "/srv/shop", "/srv//shop/db/"] {
             assert!(admits("shop", folder), "{folder}");
         }
-        for folder in ["../blog", "/data", "/data/shopping", "/srv/shopping", "/srv/shop/../../etc", "/"] {
+        for folder in
+            ["../blog", "/data", "/data/shopping", "/srv/shopping", "/srv/shop/../../etc", "/"]
+        {
             assert!(!admits("shop", folder), "{folder}");
         }
         assert!(!admits("blog", "/srv/shop"));
@@ -207,10 +272,20 @@ mod tests {
         let check = |grant| granting(grant).check(Path::new("/data"), &["/var/lib/agent".into()]);
         let root = |path: &str| check(Grant { data_roots: vec![path.into()], ..Grant::default() });
         root("/var/lib/shop").unwrap();
-        for path in ["/", "srv", "/srv/../etc", "/etc/shop", "/var/lib", "/var/lib/agent/pipelines", "/data/blog"] {
+        for path in [
+            "/",
+            "srv",
+            "/srv/../etc",
+            "/etc/shop",
+            "/var/lib",
+            "/var/lib/agent/pipelines",
+            "/data/blog",
+        ] {
             assert!(root(path).is_err(), "{path}");
         }
-        assert!(check(Grant { capabilities: vec!["CAP_NET_BIND".into()], ..Grant::default() }).is_err());
+        assert!(
+            check(Grant { capabilities: vec!["CAP_NET_BIND".into()], ..Grant::default() }).is_err()
+        );
         assert!(check(Grant { syscalls: vec!["io_uring".into()], ..Grant::default() }).is_err());
         for range in ["0-5000", "5000-4000", "5000", "5000-4294967295"] {
             assert!(IdRange::try_from(range.to_owned()).is_err(), "{range}");

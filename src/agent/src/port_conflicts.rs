@@ -1,4 +1,5 @@
-//! Whether another program has a port, and which. Looks at /proc; blocking. Knows nothing of services.
+//! Whether another program has a port, and which. Looks at /proc; blocking. Knows nothing of
+//! services.
 
 use std::{
     fs,
@@ -18,12 +19,15 @@ pub(super) fn is_taken(port: u16) -> bool {
     addresses.iter().any(|ip| !can_bind(SocketAddr::new(*ip, port)))
 }
 
-/// Binds without listening, so that nobody can connect by mistake. An address family that is missing takes nothing.
+/// Binds without listening, so that nobody can connect by mistake. An address family that is
+/// missing takes nothing.
 fn can_bind(address: SocketAddr) -> bool {
     let domain = Domain::for_address(address);
     let Ok(socket) = Socket::new(domain, Type::STREAM, None) else { return true };
     // As nearly every server does; without it connections of the past, in TIME_WAIT, would count.
-    if socket.set_reuse_address(true).is_err() || (domain == Domain::IPV6 && socket.set_only_v6(true).is_err()) {
+    if socket.set_reuse_address(true).is_err()
+        || (domain == Domain::IPV6 && socket.set_only_v6(true).is_err())
+    {
         return true;
     }
     !matches!(socket.bind(&address.into()), Err(error) if error.kind() == std::io::ErrorKind::AddrInUse)
@@ -36,7 +40,10 @@ fn holder(port: u16) -> Option<String> {
         text.lines().skip(1).find_map(|line| listening_inode(line, port))
     })?;
     let wanted = format!("socket:[{inode}]");
-    let pids = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+    let pids = fs::read_dir("/proc")
+        .ok()?
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     for pid in pids {
         let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         let mut targets = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok());
@@ -48,7 +55,8 @@ fn holder(port: u16) -> Option<String> {
     None
 }
 
-/// Of a line of /proc/net/tcp (proc(5)): the inode when it is a socket that listens (state 0A) on `port`.
+/// Of a line of /proc/net/tcp (proc(5)): the inode when it is a socket that listens (state 0A) on
+/// `port`.
 fn listening_inode(line: &str, port: u16) -> Option<u64> {
     let mut fields = line.split_whitespace();
     let local = fields.nth(1)?;

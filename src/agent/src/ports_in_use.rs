@@ -1,5 +1,5 @@
-//! The ports of all instances on this target, so that no pipeline starts one where another has its own. Bounded: one set for each pipeline.
-//! Must not know why an instance has a port.
+//! The ports of all instances on this target, so that no pipeline starts one where another has its
+//! own. Bounded: one set for each pipeline. Must not know why an instance has a port.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,13 +15,23 @@ pub(super) struct PortsInUse(Mutex<BTreeMap<PipelineName, BTreeSet<u16>>>);
 impl PortsInUse {
     /// Replaces the ports of `pipeline` by those that its journal records.
     pub fn record(&self, pipeline: &PipelineName, journal: &Journal) {
-        let ports = journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
+        let ports = journal
+            .instances
+            .iter()
+            .flat_map(|instance| instance.ports.values().copied())
+            .collect();
         self.lock().insert(pipeline.clone(), ports);
     }
 
-    /// Adds `ports` to those of `pipeline`, until its journal records them. Returns false, and changes nothing, if another pipeline took one of
-    /// them since `known` was read: whoever asks must choose again.
-    pub fn claim(&self, pipeline: &PipelineName, ports: BTreeSet<u16>, known: &BTreeSet<u16>) -> bool {
+    /// Adds `ports` to those of `pipeline`, until its journal records them. Returns false, and
+    /// changes nothing, if another pipeline took one of them since `known` was read: whoever asks
+    /// must choose again.
+    pub fn claim(
+        &self,
+        pipeline: &PipelineName,
+        ports: BTreeSet<u16>,
+        known: &BTreeSet<u16>,
+    ) -> bool {
         let mut in_use = self.lock();
         let is_news = |port: &u16| ports.contains(port) && !known.contains(port);
         if in_use.iter().any(|(name, taken)| name != pipeline && taken.iter().any(is_news)) {
@@ -33,7 +43,11 @@ impl PortsInUse {
 
     /// The ports of every pipeline but `pipeline`.
     pub fn elsewhere(&self, pipeline: &PipelineName) -> BTreeSet<u16> {
-        self.lock().iter().filter(|(name, _)| *name != pipeline).flat_map(|(_, ports)| ports.iter().copied()).collect()
+        self.lock()
+            .iter()
+            .filter(|(name, _)| *name != pipeline)
+            .flat_map(|(_, ports)| ports.iter().copied())
+            .collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PipelineName, BTreeSet<u16>>> {
@@ -48,11 +62,15 @@ mod tests {
 
     #[test]
     fn port_is_claimed_by_one_of_two_pipelines_that_choose_it_at_once() {
-        let (ports, [shop, blog]) = (PortsInUse::default(), ["shop", "blog"].map(|name| name.parse().unwrap()));
+        let (ports, [shop, blog]) =
+            (PortsInUse::default(), ["shop", "blog"].map(|name| name.parse().unwrap()));
         let known = ports.elsewhere(&shop);
         assert!(ports.claim(&blog, [20_099].into(), &known));
         assert!(!ports.claim(&shop, [20_099].into(), &known));
-        assert!(ports.claim(&shop, [20_099].into(), &ports.elsewhere(&shop)), "it knows, and says who has the port");
+        assert!(
+            ports.claim(&shop, [20_099].into(), &ports.elsewhere(&shop)),
+            "it knows, and says who has the port"
+        );
         assert!(ports.claim(&shop, [20_098].into(), &known));
     }
 }

@@ -1,4 +1,5 @@
-//! Asks an instance once whether it works: over HTTP, over TCP, or by a command. Must not know how often, nor what follows.
+//! Asks an instance once whether it works: over HTTP, over TCP, or by a command. Must not know how
+//! often, nor what follows.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -48,7 +49,13 @@ pub(super) enum Question {
 
 impl Question {
     /// What `instance` is to be asked at `address`.
-    pub fn of(instance: &Instance, address: IpAddr, launch: &Launch, runtime: &ShimRuntime, dir: &Path) -> Self {
+    pub fn of(
+        instance: &Instance,
+        address: IpAddr,
+        launch: &Launch,
+        runtime: &ShimRuntime,
+        dir: &Path,
+    ) -> Self {
         let at = |port| instance.ports.get(port).map(|port| SocketAddr::new(address, *port));
         let health = &instance.settings.settings.health;
         match health.probe() {
@@ -56,12 +63,22 @@ impl Question {
             Probe::Tcp { port } => at(port).map_or(Question::Alive, Question::Tcp),
             Probe::Http { port, path } => {
                 let Instance { release, environment, service, .. } = instance.clone();
-                let host = health.host_of(&ServiceKey { pipeline: release.pipeline, environment, service });
-                at(port).map_or(Question::Alive, |address| Question::Http { address, host, path: path.to_owned() })
+                let host = health.host_of(&ServiceKey {
+                    pipeline: release.pipeline,
+                    environment,
+                    service,
+                });
+                at(port).map_or(Question::Alive, |address| Question::Http {
+                    address,
+                    host,
+                    path: path.to_owned(),
+                })
             }
-            Probe::Command(_) => {
-                Question::Command { runtime: runtime.clone(), dir: dir.to_owned(), command: launch.probe.clone() }
-            }
+            Probe::Command(_) => Question::Command {
+                runtime: runtime.clone(),
+                dir: dir.to_owned(),
+                command: launch.probe.clone(),
+            },
         }
     }
 
@@ -74,10 +91,14 @@ impl Question {
                 Ok(Err(error)) => Err(format!("connecting to {address}: {error}")),
                 Err(_) => Err(format!("connecting to {address}: no answer within {limit:?}")),
             },
-            Question::Http { address, host, path } => match timeout(limit, visit(*address, host, path)).await {
-                Ok(answer) => answer,
-                Err(_) => Err(format!("GET http://{address}{path}: no answer within {limit:?}")),
-            },
+            Question::Http { address, host, path } => {
+                match timeout(limit, visit(*address, host, path)).await {
+                    Ok(answer) => answer,
+                    Err(_) => {
+                        Err(format!("GET http://{address}{path}: no answer within {limit:?}"))
+                    }
+                }
+            }
             Question::Command { runtime, dir, command } => {
                 let program = command.first().ok_or("the probe's command is empty")?;
                 run(program, runtime.command_beside(dir, command), limit).await
@@ -86,25 +107,32 @@ impl Question {
     }
 }
 
-/// Requests `path` as a gateway would, and follows redirects within `host`. A redirect alone shows little: middleware sends it before the
-/// application is asked.
+/// Requests `path` as a gateway would, and follows redirects within `host`. A redirect alone shows
+/// little: middleware sends it before the application is asked.
 async fn visit(address: SocketAddr, host: &str, path: &str) -> Result<(), String> {
     let invalid = |error: &dyn std::fmt::Display| format!("GET http://{address}{path}: {error}");
     let mut url = Url::parse(&format!("http://{host}{path}")).map_err(|error| invalid(&error))?;
     for _ in 0..=REDIRECTS_MAX {
         let Some(location) = get(address, host, &url).await? else { return Ok(()) };
         let next = url.join(&location).ok().filter(|next| next.host() == url.host());
-        url = next.ok_or_else(|| invalid(&format!("redirects to {}, which is not {host}", brief(location.as_bytes()))))?;
+        url = next.ok_or_else(|| {
+            invalid(&format!("redirects to {}, which is not {host}", brief(location.as_bytes())))
+        })?;
     }
     Err(invalid(&format!("redirects more than {REDIRECTS_MAX} times, at last to {url}")))
 }
 
 /// Makes one request. Returns the place that it is redirected to, if any.
 async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String>, String> {
-    let path = &format!("{}{}", url.path(), url.query().map(|query| format!("?{query}")).unwrap_or_default());
+    let path = &format!(
+        "{}{}",
+        url.path(),
+        url.query().map(|query| format!("?{query}")).unwrap_or_default()
+    );
     let failed = |error: &dyn std::fmt::Display| format!("GET http://{address}{path}: {error}");
     let stream = TcpStream::connect(address).await.map_err(|error| failed(&error))?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
     let request = Request::get(path)
         .header(header::HOST, host)
         .header("x-forwarded-host", host)
@@ -143,7 +171,8 @@ async fn get(address: SocketAddr, host: &str, url: &Url) -> Result<Option<String
     }
 }
 
-/// Runs a probe's command for `limit` at most. What leaves its process group ends with the instance.
+/// Runs a probe's command for `limit` at most. What leaves its process group ends with the
+/// instance.
 async fn run(program: &str, mut command: Command, limit: Duration) -> Result<(), String> {
     command.process_group(0).kill_on_drop(true);
     let child = command.spawn().map_err(|error| format!("{program}: {error}"))?;
@@ -181,7 +210,8 @@ async fn output_of(mut child: Child) -> std::io::Result<(std::process::ExitStatu
             kept.extend(&buffer[..read.min(ANSWER_BYTES_MAX.saturating_sub(kept.len()))]);
         }
     }
-    let reading = async { tokio::join!(drain(stdout.take(), &mut kept), drain(stderr.take(), &mut errors)) };
+    let reading =
+        async { tokio::join!(drain(stdout.take(), &mut kept), drain(stderr.take(), &mut errors)) };
     // What it started may hold the pipes open: only the command itself is waited for.
     let status = {
         let mut reading = std::pin::pin!(reading);

@@ -1,4 +1,5 @@
-//! Taking up a pipeline again after whatever happened, and clearing it away when it has left. Must not decide what follows.
+//! Taking up a pipeline again after whatever happened, and clearing it away when it has left. Must
+//! not decide what follows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +35,11 @@ impl Pipeline {
         let (data, folder) = (self.context.data_dir.clone(), self.folder.clone());
         (self.journal, self.on_disk, self.secrets) = blocking(move || {
             make_folders(&folder)?;
-            Ok::<_, StepError>((load_journal(&folder)?, releases_in(&folder.join("releases"))?, Secrets::load(&data, &folder)))
+            Ok::<_, StepError>((
+                load_journal(&folder)?,
+                releases_in(&folder.join("releases"))?,
+                Secrets::load(&data, &folder),
+            ))
         })
         .await?;
         if self.desired != Desired::Unknown {
@@ -47,13 +52,18 @@ impl Pipeline {
         let known: Vec<String> = self.journal.instances.iter().map(Instance::name).collect();
         let strangers = blocking(move || {
             Ok::<_, StepError>(
-                names_in(&dirs)?.into_iter().filter(|name| !known.contains(name)).map(|name| dirs.join(name)).collect::<Vec<_>>(),
+                names_in(&dirs)?
+                    .into_iter()
+                    .filter(|name| !known.contains(name))
+                    .map(|name| dirs.join(name))
+                    .collect::<Vec<_>>(),
             )
         })
         .await?;
         for stranger in strangers {
             if let Err(error) = remove_shim(&stranger).await {
-                // Tried again when the agent starts next: a process that does not die must not keep all others waiting.
+                // Tried again when the agent starts next: a process that does not die must not keep
+                // all others waiting.
                 self.log_failed_step(&error);
             }
         }
@@ -82,10 +92,14 @@ impl Pipeline {
         self.link(active).await
     }
 
-    /// Removes the folder and the id of a pipeline that has left this target, and makes the folder again when it returns.
+    /// Removes the folder and the id of a pipeline that has left this target, and makes the folder
+    /// again when it returns.
     pub(super) async fn reconcile_folder(&mut self) -> Result<(), StepError> {
         let Journal { instances, active, attempt, .. } = &self.journal;
-        let is_idle = instances.is_empty() && active.is_none() && attempt.is_none() && self.fetching.is_none();
+        let is_idle = instances.is_empty()
+            && active.is_none()
+            && attempt.is_none()
+            && self.fetching.is_none();
         let has_left = self.desired == Desired::Nothing && is_idle;
         if has_left == self.has_left {
             return Ok(());
@@ -121,13 +135,17 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Forgets a pipeline that has left, once state says that it has stopped. Until then the next agent reports on it.
+    /// Forgets a pipeline that has left, once state says that it has stopped. Until then the next
+    /// agent reports on it.
     pub(super) async fn remove_stop_marker(&mut self) -> Result<(), StepError> {
         if !self.has_stop_marker || !self.context.reports.is_stopped(&self.name) {
             return Ok(());
         }
         let marker = self.stop_marker();
-        blocking(move || ignore_missing(fs::remove_file(&marker)).map_err(failed("remove", &marker))).await?;
+        blocking(move || {
+            ignore_missing(fs::remove_file(&marker)).map_err(failed("remove", &marker))
+        })
+        .await?;
         self.has_stop_marker = false;
         Ok(())
     }
@@ -139,13 +157,24 @@ impl Pipeline {
     fn adopt(&mut self, instance: &Instance, handle: ShimHandle) {
         let now = self.context.now();
         tracing::info!(pipeline = %self.name, instance = instance.name(), "adopted a running instance");
-        // What was current has proven itself; it need not do so again only because the agent was started again. But whether it still
-        // answers only a probe says, and one that fails is believed.
+        // What was current has proven itself; it need not do so again only because the agent was
+        // started again. But whether it still answers only a probe says, and one that fails is
+        // believed.
         let proven = instance.role == Role::Current || instance.served;
-        match Launch::of(&self.name, instance, &self.release_dir(instance.artifact), &self.context.host) {
+        match Launch::of(
+            &self.name,
+            instance,
+            &self.release_dir(instance.artifact),
+            &self.context.host,
+        ) {
             Ok(launch) => {
-                let question =
-                    Question::of(instance, self.context.host.info.address, &launch, &self.context.runtime, handle.dir());
+                let question = Question::of(
+                    instance,
+                    self.context.host.info.address,
+                    &launch,
+                    &self.context.runtime,
+                    handle.dir(),
+                );
                 if !matches!(question, Question::Alive) {
                     self.unprobed.insert(instance.id);
                 }
@@ -161,13 +190,16 @@ impl Pipeline {
     async fn ended_meanwhile(&mut self, instance: &Instance, record: ExitRecord) {
         let now = self.context.now();
         let stopping = record.stopped;
-        let process = Process::Up { since: now, passing_since: None, failures: 0, passed: false, stopping };
+        let process =
+            Process::Up { since: now, passing_since: None, failures: 0, passed: false, stopping };
         if let Some(observed) = self.observed.get_mut(&instance.id) {
             observed.process = process;
         }
         self.ended(instance.id, Some(record)).await;
         // It waited while there was no agent.
-        if let Some(Observed { process: Process::Down { restart_at, .. }, .. }) = self.observed.get_mut(&instance.id) {
+        if let Some(Observed { process: Process::Down { restart_at, .. }, .. }) =
+            self.observed.get_mut(&instance.id)
+        {
             *restart_at = now;
         }
     }
@@ -192,7 +224,8 @@ pub(super) fn load_journal(folder: &Path) -> Result<Journal, StepError> {
         Ok(journal) => Ok(journal.unwrap_or_default()),
         Err(error @ Error::Damaged { .. }) => {
             tracing::error!(%error, "journal is damaged and set aside, ending instances and starting them again");
-            fs::rename(&path, path.with_extension("damaged")).map_err(failed("set aside", &path))?;
+            fs::rename(&path, path.with_extension("damaged"))
+                .map_err(failed("set aside", &path))?;
             Ok(Journal::default())
         }
         Err(error) => Err(error.into()),

@@ -1,9 +1,11 @@
-//! The newest report on each pipeline, and which of them servers and gateways are known to have taken into account. Bounded: one report
-//! a pipeline and a few messages under way. Must not know how messages travel.
+//! The newest report on each pipeline, and which of them servers and gateways are known to have
+//! taken into account. Bounded: one report a pipeline and a few messages under way. Must not know
+//! how messages travel.
 //!
-//! A report has a version, which grows with every change on the target. A message has a sequence number of the agent's incarnation and
-//! carries reports. A message that was not acknowledged is sent again in the next session under its number, without what is outdated;
-//! never with something newer, because the server before may still deliver the first one.
+//! A report has a version, which grows with every change on the target. A message has a sequence
+//! number of the agent's incarnation and carries reports. A message that was not acknowledged is
+//! sent again in the next session under its number, without what is outdated; never with something
+//! newer, because the server before may still deliver the first one.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -61,14 +63,16 @@ struct State {
 struct Entry {
     report: Report,
     version: u64,
-    /// Messages whose routing is awaited, as (sequence, version): the earliest and the latest. Those between are covered by the latest.
+    /// Messages whose routing is awaited, as (sequence, version): the earliest and the latest.
+    /// Those between are covered by the latest.
     earliest: Option<(u64, u64)>,
     latest: Option<(u64, u64)>,
     confirmed: watch::Sender<Confirmed>,
 }
 
 impl Reports {
-    /// Keeps a report in place of the one before and wakes the session, unless both say the same. Returns its version.
+    /// Keeps a report in place of the one before and wakes the session, unless both say the same.
+    /// Returns its version.
     pub fn put(&self, report: Report) -> u64 {
         let mut state = self.lock();
         let name = report.pipeline.clone();
@@ -88,7 +92,10 @@ impl Reports {
             }
             None => {
                 let confirmed = watch::Sender::default();
-                state.pipelines.insert(name.clone(), Entry { report, version, earliest: None, latest: None, confirmed });
+                state.pipelines.insert(
+                    name.clone(),
+                    Entry { report, version, earliest: None, latest: None, confirmed },
+                );
             }
         }
         state.unsent.insert(name);
@@ -123,8 +130,8 @@ impl Reports {
         self.lock().sequence + 1
     }
 
-    /// Decides what this session sends: where state has the reports that the hello stood for, only what nobody routed yet or what
-    /// changed since; else what is under way, and everything anew.
+    /// Decides what this session sends: where state has the reports that the hello stood for, only
+    /// what nobody routed yet or what changed since; else what is under way, and everything anew.
     pub fn welcomed(&self, reports_known: bool) {
         let mut state = self.lock();
         let state = &mut *state;
@@ -141,7 +148,8 @@ impl Reports {
             if !is_known || entry.confirmed.borrow().routed < entry.version {
                 state.unsent.insert(name.clone());
             }
-            // What the server before routed of older messages says nothing about the gateways of this one.
+            // What the server before routed of older messages says nothing about the gateways of
+            // this one.
             (entry.earliest, entry.latest) = (None, None);
         }
         self.changed.notify_one();
@@ -163,7 +171,9 @@ impl Reports {
         while let Some(sequence) = state.again.pop_front() {
             // Acknowledged meanwhile.
             let Some(carried) = state.in_flight.get_mut(&sequence) else { continue };
-            carried.retain(|name, version| state.pipelines.get(name).is_some_and(|entry| entry.version == *version));
+            carried.retain(|name, version| {
+                state.pipelines.get(name).is_some_and(|entry| entry.version == *version)
+            });
             let entries = state.pipelines.iter_mut().filter(|(name, _)| carried.contains_key(name));
             return Some((sequence, entries.map(|(_, entry)| entry.sent_in(sequence)).collect()));
         }
@@ -188,9 +198,13 @@ impl Reports {
         let mut state = self.lock();
         let state = &mut *state;
         let later = state.in_flight.split_off(&sequence.saturating_add(1));
-        for (name, version) in std::mem::replace(&mut state.in_flight, later).into_values().flatten() {
+        for (name, version) in
+            std::mem::replace(&mut state.in_flight, later).into_values().flatten()
+        {
             if let Some(entry) = state.pipelines.get_mut(&name) {
-                entry.confirm(|confirmed| confirmed.acknowledged = confirmed.acknowledged.max(version));
+                entry.confirm(|confirmed| {
+                    confirmed.acknowledged = confirmed.acknowledged.max(version)
+                });
             }
         }
         self.changed.notify_one();
@@ -222,7 +236,8 @@ impl Reports {
 
 impl Entry {
     fn is_stopped(&self) -> bool {
-        self.report.progress == Progress::Stopped && self.confirmed.borrow().acknowledged >= self.version
+        self.report.progress == Progress::Stopped
+            && self.confirmed.borrow().acknowledged >= self.version
     }
 
     fn sent_in(&mut self, sequence: u64) -> Report {
@@ -250,7 +265,15 @@ mod tests {
 
     fn report(pipeline: &str, progress: Progress) -> Report {
         let pipeline = pipeline.parse().unwrap();
-        Report { pipeline, release: None, assigned_by: None, progress, serving: false, instances: vec![], failure: None }
+        Report {
+            pipeline,
+            release: None,
+            assigned_by: None,
+            progress,
+            serving: false,
+            instances: vec![],
+            failure: None,
+        }
     }
 
     fn welcomed(reports: &Reports, reports_known: bool) {
@@ -298,13 +321,20 @@ mod tests {
         assert_eq!(reports.next_sequence(), 2, "the message that has everything");
         welcomed(&reports, false);
         assert_eq!(reports.take_now(), Some((1, vec![report("b", Starting)])));
-        assert_eq!(reports.take_now(), Some((2, vec![report("a", Healthy), report("b", Starting)])));
+        assert_eq!(
+            reports.take_now(),
+            Some((2, vec![report("a", Healthy), report("b", Starting)]))
+        );
         reports.acknowledged(2);
         welcomed(&reports, false);
         assert_eq!(reports.take_now().unwrap().0, 3, "what was acknowledged is under way no more");
         welcomed(&reports, false);
         reports.acknowledged(3);
-        assert_eq!(reports.take_now().unwrap().0, 4, "nor what is acknowledged before it was sent again");
+        assert_eq!(
+            reports.take_now().unwrap().0,
+            4,
+            "nor what is acknowledged before it was sent again"
+        );
     }
 
     #[test]
@@ -366,6 +396,9 @@ mod tests {
             assert_eq!(reports.take_now().is_some(), number < IN_FLIGHT_MAX);
         }
         reports.acknowledged(1);
-        assert_eq!(reports.take_now(), Some((IN_FLIGHT_MAX as u64 + 1, vec![report("a", Unhealthy)])));
+        assert_eq!(
+            reports.take_now(),
+            Some((IN_FLIGHT_MAX as u64 + 1, vec![report("a", Unhealthy)]))
+        );
     }
 }

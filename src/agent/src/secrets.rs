@@ -1,5 +1,5 @@
-//! The secrets of one pipeline on this target: fetched for each assignment, and kept sealed so that instances start without servers. Must
-//! not know how instances get them.
+//! The secrets of one pipeline on this target: fetched for each assignment, and kept sealed so that
+//! instances start without servers. Must not know how instances get them.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -38,18 +38,21 @@ pub(super) struct Delivery {
     release: ReleaseId,
     environment: EnvironmentName,
     artifact: Digest,
-    /// The step for which they were fetched. For another they are fetched anew: a version may have been revoked since.
+    /// The step for which they were fetched. For another they are fetched anew: a version may have
+    /// been revoked since.
     assigned_by: Option<AssignedBy>,
     values: AttemptSecrets,
 }
 
 impl Delivery {
     fn is_of(&self, desired: &DesiredRelease) -> bool {
-        (&self.release, &self.environment, self.artifact) == (&desired.release, &desired.environment, desired.artifact)
+        (&self.release, &self.environment, self.artifact)
+            == (&desired.release, &desired.environment, desired.artifact)
     }
 
     fn is_for(&self, instance: &Instance) -> bool {
-        (&self.release, &self.environment, self.artifact) == (&instance.release, &instance.environment, instance.artifact)
+        (&self.release, &self.environment, self.artifact)
+            == (&instance.release, &instance.environment, instance.artifact)
     }
 }
 
@@ -65,11 +68,13 @@ impl Secrets {
     /// Reads the file in a pipeline's `folder`. What cannot be read is fetched again. Blocking.
     pub fn load(data: &Path, folder: &Path) -> Self {
         let path = folder.join(FILE);
-        let open = || SealKey::of_host(data)?.open(FILE, &fs::read(&path).map_err(failed("read", &path))?);
+        let open =
+            || SealKey::of_host(data)?.open(FILE, &fs::read(&path).map_err(failed("read", &path))?);
         if !path.exists() {
             return Self::default();
         }
-        let deliveries: Option<Vec<Delivery>> = open().ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok());
+        let deliveries: Option<Vec<Delivery>> =
+            open().ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok());
         if deliveries.is_none() {
             tracing::error!(file = %path.display(), "failed to open secrets with `identity/host.key`, fetching them again");
         }
@@ -79,22 +84,29 @@ impl Secrets {
     /// Replaces the file in a pipeline's `folder`. Blocking.
     pub fn save(&self, data: &Path, folder: &Path) -> Result<(), IdentityError> {
         // Plain fields always serialize.
-        let (path, bytes) = (folder.join(FILE), rmp_serde::to_vec_named(&self.deliveries).unwrap_or_default());
+        let (path, bytes) =
+            (folder.join(FILE), rmp_serde::to_vec_named(&self.deliveries).unwrap_or_default());
         Ok(files::replace(&path, &SealKey::of_host(data)?.seal(FILE, &bytes)?, Survives::PowerCuts)
             .map_err(failed("write", &path))?)
     }
 
     /// Whether values must be fetched before `desired` gets a new instance.
     pub fn lacks(&self, desired: &DesiredRelease, assigned_by: Option<AssignedBy>) -> bool {
-        let is_fresh = |delivery: &Delivery| !assigned_by.is_some_and(|step| step.is_new_attempt(delivery.assigned_by));
-        count(desired) > 0 && !self.deliveries.iter().any(|delivery| delivery.is_of(desired) && is_fresh(delivery))
+        let is_fresh = |delivery: &Delivery| {
+            !assigned_by.is_some_and(|step| step.is_new_attempt(delivery.assigned_by))
+        };
+        count(desired) > 0
+            && !self.deliveries.iter().any(|delivery| delivery.is_of(desired) && is_fresh(delivery))
     }
 
-    /// Whether `delivery` has other values for `instance` than those that it was started with: a version was revoked since.
+    /// Whether `delivery` has other values for `instance` than those that it was started with: a
+    /// version was revoked since.
     pub fn is_changed_by(&self, delivery: &Delivery, instance: &Instance) -> bool {
         let known = self.deliveries.iter().find(|known| known.is_for(instance));
-        let differs =
-            |used: &SecretUse| known.and_then(|known| known.values.get(used.name())) != delivery.values.get(used.name());
+        let differs = |used: &SecretUse| {
+            known.and_then(|known| known.values.get(used.name()))
+                != delivery.values.get(used.name())
+        };
         delivery.is_for(instance) && instance.settings.settings.secrets.values().any(differs)
     }
 
@@ -108,14 +120,21 @@ impl Secrets {
     pub fn retain(&mut self, desired: Option<&DesiredRelease>, instances: &[Instance]) {
         let before = self.deliveries.len();
         self.deliveries.retain(|delivery| {
-            desired.is_some_and(|desired| delivery.is_of(desired)) || instances.iter().any(|instance| delivery.is_for(instance))
+            desired.is_some_and(|desired| delivery.is_of(desired))
+                || instances.iter().any(|instance| delivery.is_for(instance))
         });
         self.is_unsaved |= self.deliveries.len() != before;
     }
 
     /// The values that the service of `instance` names.
     pub fn of(&self, instance: &Instance) -> Result<ShimSecrets, Refusal> {
-        for_shim(instance, self.deliveries.iter().find(|delivery| delivery.is_for(instance)).map(|delivery| &delivery.values))
+        for_shim(
+            instance,
+            self.deliveries
+                .iter()
+                .find(|delivery| delivery.is_for(instance))
+                .map(|delivery| &delivery.values),
+        )
     }
 
     /// Masks the values in the answer to a probe, which is reported and passes no shim.
@@ -123,26 +142,47 @@ impl Secrets {
         if self.deliveries.is_empty() {
             return answer;
         }
-        let values = || self.deliveries.iter().flat_map(|delivery| delivery.values.values()).map(|value| value.0.as_slice());
+        let values = || {
+            self.deliveries
+                .iter()
+                .flat_map(|delivery| delivery.values.values())
+                .map(|value| value.0.as_slice())
+        };
         // The answer may have been cut within a value, and there within a character.
         let answer = answer.trim_end_matches(char::REPLACEMENT_CHARACTER);
-        let is_beginning = |place: &usize| values().any(|value| value.starts_with(&answer.as_bytes()[*place..]));
-        let cut = answer.char_indices().map(|(place, _)| place).find(is_beginning).map(|place| &answer.as_bytes()[place..]);
+        let is_beginning =
+            |place: &usize| values().any(|value| value.starts_with(&answer.as_bytes()[*place..]));
+        let cut = answer
+            .char_indices()
+            .map(|(place, _)| place)
+            .find(is_beginning)
+            .map(|place| &answer.as_bytes()[place..]);
         Scrubber::new(values().chain(cut)).scrub_text(answer)
     }
 }
 
 /// Those of `values` that the service of `instance` names.
-pub(super) fn for_shim(instance: &Instance, values: Option<&AttemptSecrets>) -> Result<ShimSecrets, Refusal> {
+pub(super) fn for_shim(
+    instance: &Instance,
+    values: Option<&AttemptSecrets>,
+) -> Result<ShimSecrets, Refusal> {
     let mut secrets = ShimSecrets::default();
     for (variable, used) in &instance.settings.settings.secrets {
         let missing = || {
-            let reason = format!("service {} needs the secret `{}`, which this target lacks", instance.service, used.name());
+            let reason = format!(
+                "service {} needs the secret `{}`, which this target lacks",
+                instance.service,
+                used.name()
+            );
             Refusal::new(reason, UNREACHABLE)
         };
         let value = values.and_then(|values| values.get(used.name())).ok_or_else(missing)?;
         match used {
-            SecretUse::Value(_) => drop(secrets.env.insert(variable.clone(), value.as_text().ok_or_else(missing)?.to_owned())),
+            SecretUse::Value(_) => drop(
+                secrets
+                    .env
+                    .insert(variable.clone(), value.as_text().ok_or_else(missing)?.to_owned()),
+            ),
             SecretUse::File(name) => drop(secrets.files.insert(name.clone(), value.0.clone())),
         }
     }
@@ -164,7 +204,13 @@ pub(super) async fn fetch(
         match ask(origin, server, desired).await {
             Ok(values) => {
                 let (release, environment) = (desired.release.clone(), desired.environment.clone());
-                return Ok(Delivery { release, environment, artifact: desired.artifact, assigned_by, values });
+                return Ok(Delivery {
+                    release,
+                    environment,
+                    artifact: desired.artifact,
+                    assigned_by,
+                    values,
+                });
             }
             Err(error) if error.retryable => first = first.or(Some(error)),
             Err(error) => return Err(error),
@@ -179,21 +225,40 @@ struct Problem {
     hint: String,
 }
 
-async fn ask(origin: &Origin, server: &str, desired: &DesiredRelease) -> Result<AttemptSecrets, DeliverError> {
-    let away = |why: String| DeliverError::new(format!("failed to fetch secrets from {server}: {why}"), UNREACHABLE, true);
+async fn ask(
+    origin: &Origin,
+    server: &str,
+    desired: &DesiredRelease,
+) -> Result<AttemptSecrets, DeliverError> {
+    let away = |why: String| {
+        DeliverError::new(
+            format!("failed to fetch secrets from {server}: {why}"),
+            UNREACHABLE,
+            true,
+        )
+    };
     let broken = |error: reqwest::Error| away(chain(&error.without_url()));
     let url = format!("{server}/v1/agents/secrets/{}/{}", desired.environment, desired.release);
     let response = origin.client.get(url).timeout(ANSWER_WITHIN).send().await.map_err(broken)?;
     let status = response.status();
-    if response.content_length().is_none_or(|bytes| bytes > (count(desired) * ANSWER_BYTES_EACH) as u64) {
+    if response
+        .content_length()
+        .is_none_or(|bytes| bytes > (count(desired) * ANSWER_BYTES_EACH) as u64)
+    {
         return Err(away(format!("its answer ({status}) is too long")));
     }
     if !status.is_success() {
-        let Problem { detail, hint } = response.json().await.map_err(|_| away(status.to_string()))?;
-        return Err(DeliverError { reason: detail, hint, retryable: status != reqwest::StatusCode::CONFLICT });
+        let Problem { detail, hint } =
+            response.json().await.map_err(|_| away(status.to_string()))?;
+        return Err(DeliverError {
+            reason: detail,
+            hint,
+            retryable: status != reqwest::StatusCode::CONFLICT,
+        });
     }
     // Without the parser's message, which may quote a value.
-    rmp_serde::from_slice(&response.bytes().await.map_err(broken)?).map_err(|_| away("its answer is damaged".to_owned()))
+    rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
+        .map_err(|_| away("its answer is damaged".to_owned()))
 }
 
 #[cfg(test)]
@@ -210,14 +275,26 @@ mod tests {
     };
 
     fn secrets() -> Secrets {
-        let (values, artifact) = ([("db".to_owned(), SecretValue(b"correct-horse-battery".to_vec()))].into(), Digest::default());
-        let delivery = Delivery { release: name("shop@1"), environment: name("live"), artifact, assigned_by: None, values };
+        let (values, artifact) = (
+            [("db".to_owned(), SecretValue(b"correct-horse-battery".to_vec()))].into(),
+            Digest::default(),
+        );
+        let delivery = Delivery {
+            release: name("shop@1"),
+            environment: name("live"),
+            artifact,
+            assigned_by: None,
+            values,
+        };
         Secrets { deliveries: vec![delivery], is_unsaved: false }
     }
 
     fn desired() -> DesiredRelease {
         let secrets_used = [("DB".to_owned(), SecretUse::Value("db".to_owned()))].into();
-        let service = DesiredService { settings: Service { secrets: secrets_used, ..Service::default() }, ports: [].into() };
+        let service = DesiredService {
+            settings: Service { secrets: secrets_used, ..Service::default() },
+            ports: [].into(),
+        };
         DesiredRelease {
             release: name("shop@1"),
             environment: name("live"),
@@ -235,7 +312,11 @@ mod tests {
     #[test]
     fn values_are_fetched_again_for_a_new_step_but_not_for_a_takeover() {
         let desired = desired();
-        let steps = [None, Some(AssignedBy::TakeOver(RolloutId(2))), Some(AssignedBy::Change(RolloutId(2)))];
+        let steps = [
+            None,
+            Some(AssignedBy::TakeOver(RolloutId(2))),
+            Some(AssignedBy::Change(RolloutId(2))),
+        ];
         assert_eq!(steps.map(|step| secrets().lacks(&desired, step)), [false, false, true]);
         assert_eq!(steps.map(|step| Secrets::default().lacks(&desired, step)), [true; 3]);
     }
@@ -257,21 +338,31 @@ mod tests {
     fn file_opens_only_on_its_target() {
         let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         secrets().save(own.path(), own.path()).unwrap();
-        assert_eq!(Secrets::load(own.path(), own.path()).deliveries[0].values, secrets().deliveries[0].values);
+        assert_eq!(
+            Secrets::load(own.path(), own.path()).deliveries[0].values,
+            secrets().deliveries[0].values
+        );
         assert!(Secrets::load(other.path(), own.path()).deliveries.is_empty());
     }
 
     #[test]
     fn answer_to_a_probe_is_masked_also_where_it_was_cut() {
-        let masked = secrets().mask("denied: correct-horse-battery, then correct-horse-b".to_owned());
-        assert!(masked.starts_with("denied: ") && !masked.contains("horse") && !masked.contains("ttery"), "{masked}");
+        let masked =
+            secrets().mask("denied: correct-horse-battery, then correct-horse-b".to_owned());
+        assert!(
+            masked.starts_with("denied: ")
+                && !masked.contains("horse")
+                && !masked.contains("ttery"),
+            "{masked}"
+        );
     }
 
     #[test]
     fn answer_to_a_probe_is_masked_also_where_it_was_cut_within_a_character() {
         let (mut secrets, value) = (secrets(), "correct-horse-battery-€".as_bytes());
         secrets.deliveries[0].values.insert("db".to_owned(), SecretValue(value.to_vec()));
-        let masked = secrets.mask(format!("denied: {}", String::from_utf8_lossy(&value[..value.len() - 1])));
+        let masked =
+            secrets.mask(format!("denied: {}", String::from_utf8_lossy(&value[..value.len() - 1])));
         assert!(masked.starts_with("denied: ") && !masked.contains("horse"), "{masked}");
     }
 }

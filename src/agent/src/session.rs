@@ -1,5 +1,5 @@
-//! The one connection to one server: desired state arrives, reports leave. When it breaks another server is tried, and instances keep
-//! running. Must not know what is done with a desired state.
+//! The one connection to one server: desired state arrives, reports leave. When it breaks another
+//! server is tried, and instances keep running. Must not know what is done with a desired state.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -9,7 +9,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{context::Context, log_answers::LogAnswers, options::Timing, session_error::SessionEnd};
+use super::{
+    context::Context, log_answers::LogAnswers, options::Timing, session_error::SessionEnd,
+};
 use swell_model::{
     digest::Digest,
     rollout::assignment::DesiredTarget,
@@ -65,24 +67,29 @@ pub(super) async fn keep(
     }
 }
 
-/// How long to wait after a session or a try that ended like this, without a session for `away`. `random` is in 0..1.
+/// How long to wait after a session or a try that ended like this, without a session for `away`.
+/// `random` is in 0..1.
 fn wait_after(error: &SessionEnd, away: Duration, timing: &Timing, random: f64) -> Duration {
     let backoff = Backoff { first: timing.session_first, most: timing.session_most };
     match error {
-        SessionEnd::Session(SessionError::Busy { retry_after, .. }) => backoff.after_busy(*retry_after, random),
+        SessionEnd::Session(SessionError::Busy { retry_after, .. }) => {
+            backoff.after_busy(*retry_after, random)
+        }
         error if error.needs_change() => backoff.after_refusal(random),
         _ => backoff.after_loss(away, random),
     }
 }
 
-/// A session from connecting to its end, which is always an error. `welcomed` is set when the server opened it.
+/// A session from connecting to its end, which is always an error. `welcomed` is set when the
+/// server opened it.
 async fn one_session(
     context: &Arc<Context>,
     following: &watch::Receiver<Option<Following>>,
     offers: &mpsc::Sender<DesiredTarget>,
     welcomed: &mut bool,
 ) -> Result<Infallible, SessionEnd> {
-    let mut session = context.servers.connect::<ServerToAgent, AgentToServer>(&Client::AGENT).await?;
+    let mut session =
+        context.servers.connect::<ServerToAgent, AgentToServer>(&Client::AGENT).await?;
     let server = &context.servers.url(session.server());
     let following = following.borrow().clone();
     session.send(&AgentToServer::Hello(hello(context, following.as_ref()))).await?;
@@ -145,7 +152,9 @@ async fn apply_routes(
             let info = Box::new(context.host.info.clone());
             return Err(SessionEnd::Refused { server: server.to_owned(), refusal, info });
         }
-        ServerToAgent::Busy { retry_after } => return Err(SessionError::Busy { server: server.to_owned(), retry_after }.into()),
+        ServerToAgent::Busy { retry_after } => {
+            return Err(SessionError::Busy { server: server.to_owned(), retry_after }.into());
+        }
         ServerToAgent::Heartbeat => {}
         message if !*welcomed => {
             let reason = format!("{message:?} before Welcome").chars().take(200).collect();
@@ -155,12 +164,19 @@ async fn apply_routes(
         ServerToAgent::DesiredChange(change) => {
             let whole = desired.as_ref().and_then(|before| change.complete(before));
             // The next session begins with all of it.
-            let unknown = || SessionError::message(server, "it changes another desired state than the last one".to_owned());
+            let unknown = || {
+                SessionError::message(
+                    server,
+                    "it changes another desired state than the last one".to_owned(),
+                )
+            };
             offer(whole.ok_or_else(unknown)?, offers, desired).await?;
         }
         ServerToAgent::Distribution(plan) => context.distributor.set_plan(plan),
         ServerToAgent::Tasks(tasks) => drop(context.assigned_tasks.send_replace(tasks)),
-        ServerToAgent::Flags { state_version, values } => context.flags.update(state_version, values),
+        ServerToAgent::Flags { state_version, values } => {
+            context.flags.update(state_version, values)
+        }
         ServerToAgent::ReadLogs(request) => logs.queue(*request),
         ServerToAgent::Acknowledged { sequence } => context.reports.acknowledged(sequence),
         ServerToAgent::Routed { sequence } => context.reports.routed(sequence),
@@ -184,9 +200,20 @@ mod tests {
 
     #[test]
     fn wait_depends_on_how_the_session_ended() {
-        let seconds = |error: SessionError| wait_after(&error.into(), Duration::ZERO, &Timing::default(), 0.0).as_secs();
+        let seconds = |error: SessionError| {
+            wait_after(&error.into(), Duration::ZERO, &Timing::default(), 0.0).as_secs()
+        };
         assert_eq!(seconds(SessionError::Closed { server: String::new() }), 0);
-        assert_eq!(seconds(SessionError::Busy { server: String::new(), retry_after: Millis::from_secs(20) }), 21);
-        assert_eq!(seconds(SessionError::Configured { server: String::new(), reason: String::new() }), 23);
+        assert_eq!(
+            seconds(SessionError::Busy {
+                server: String::new(),
+                retry_after: Millis::from_secs(20)
+            }),
+            21
+        );
+        assert_eq!(
+            seconds(SessionError::Configured { server: String::new(), reason: String::new() }),
+            23
+        );
     }
 }

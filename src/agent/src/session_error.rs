@@ -71,13 +71,24 @@ mod tests {
              the old one with `swell fleet rm web-1`"
         );
         let address = text(Refusal::AddressInUse { by: "web-2".parse().unwrap() });
-        assert!(address.contains("target web-2 has the same address 10.0.0.7 and ports that overlap 20000-29999"), "{address}");
-        assert!(text(Refusal::Version { server: 9 }).contains("version 9 of the session protocol and this agent version"));
+        assert!(
+            address.contains(
+                "target web-2 has the same address 10.0.0.7 and ports that overlap 20000-29999"
+            ),
+            "{address}"
+        );
+        assert!(
+            text(Refusal::Version { server: 9 })
+                .contains("version 9 of the session protocol and this agent version")
+        );
         let at = |index| StateVersion { cluster: 1, index };
         let ahead = text(Refusal::AheadOfCluster { following: at(50_000), cluster: at(40_000) });
         assert!(ahead.contains("goes to 1.40000 and this agent follows 1.50000"), "{ahead}");
         assert!(ahead.ends_with("run `swell cluster recover` there"), "{ahead}");
-        let rejected = text(Refusal::Rejected { code: "invalid_label".to_owned(), reason: "label `x y` is invalid".to_owned() });
+        let rejected = text(Refusal::Rejected {
+            code: "invalid_label".to_owned(),
+            reason: "label `x y` is invalid".to_owned(),
+        });
         assert!(rejected.contains("label `x y` is invalid (invalid_label); correct"), "{rejected}");
     }
 }

@@ -1,5 +1,5 @@
-//! Starting instances, and why they are not. Every step may be taken again after it was interrupted anywhere. Must not decide which
-//! step is next.
+//! Starting instances, and why they are not. Every step may be taken again after it was interrupted
+//! anywhere. Must not decide which step is next.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,10 +24,18 @@ use swell_sandbox::{
 use swell_system::error_chain::chain;
 
 impl Pipeline {
-    pub(super) async fn start(&mut self, service: &ServiceName, ports: BTreeMap<PortName, u16>) -> Result<(), StepError> {
+    pub(super) async fn start(
+        &mut self,
+        service: &ServiceName,
+        ports: BTreeMap<PortName, u16>,
+    ) -> Result<(), StepError> {
         let Some(release) = self.desired.release() else { return Ok(()) };
         let Some(settings) = release.services.get(service) else { return Ok(()) };
-        if !self.context.ports.claim(&self.name, ports.values().copied().collect(), &self.ports_elsewhere) {
+        if !self.context.ports.claim(
+            &self.name,
+            ports.values().copied().collect(),
+            &self.ports_elsewhere,
+        ) {
             return Ok(());
         }
         let mut journal = self.journal.clone();
@@ -69,7 +77,12 @@ impl Pipeline {
     }
 
     async fn try_launch(&mut self, instance: &Instance) -> Result<(), Refusal> {
-        let launch = Launch::of(&self.name, instance, &self.release_dir(instance.artifact), &self.context.host)?;
+        let launch = Launch::of(
+            &self.name,
+            instance,
+            &self.release_dir(instance.artifact),
+            &self.context.host,
+        )?;
         let secrets = self.secrets.of(instance)?;
         self.check_ports(instance).await?;
         let dir = self.dir_of(instance);
@@ -84,20 +97,32 @@ impl Pipeline {
             }
             Err(error) => {
                 return Err(Refusal {
-                    reason: format!("failed to start service {}: {}", instance.service, chain(&error)),
-                    hint: "check the service's `command`, and this target's disk and memory".to_owned(),
+                    reason: format!(
+                        "failed to start service {}: {}",
+                        instance.service,
+                        chain(&error)
+                    ),
+                    hint: "check the service's `command`, and this target's disk and memory"
+                        .to_owned(),
                 });
             }
         };
         tracing::info!(pipeline = %self.name, release = %instance.release, instance = instance.name(), "instance started");
-        let question = Question::of(instance, self.context.host.info.address, &launch, &self.context.runtime, handle.dir());
+        let question = Question::of(
+            instance,
+            self.context.host.info.address,
+            &launch,
+            &self.context.runtime,
+            handle.dir(),
+        );
         let probe_state = ProbeState::first(&question, false, self.context.now());
         self.watch(instance, handle, question, probe_state);
         Ok(())
     }
 
     async fn prepare(&self, instance: &Instance) -> Result<Isolation, Refusal> {
-        let (context, name, folder) = (self.context.clone(), self.name.clone(), self.folder.clone());
+        let (context, name, folder) =
+            (self.context.clone(), self.name.clone(), self.folder.clone());
         let (release, instance) = (self.release_dir(instance.artifact), instance.clone());
         let prepared = tokio::task::spawn_blocking(move || {
             context.host.confinement.prepare(&name, &folder, (release, &context.layers), &instance)
@@ -105,8 +130,9 @@ impl Pipeline {
         prepared.await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
     }
 
-    /// Moves each `auto` port of an instance that another program has to the highest free one of the range: leases begin with the lowest.
-    /// Gateways learn it from the report. Where none is free the port stays, and the start says who has it.
+    /// Moves each `auto` port of an instance that another program has to the highest free one of
+    /// the range: leases begin with the lowest. Gateways learn it from the report. Where none is
+    /// free the port stays, and the start says who has it.
     async fn avoid_taken_ports(&self, mut journal: Journal, id: u64) -> Result<Journal, StepError> {
         let (context, pipeline) = (self.context.clone(), self.name.clone());
         blocking(move || {
@@ -132,14 +158,23 @@ impl Pipeline {
     /// Refuses ports that another program has. A sibling may share a fixed one.
     async fn check_ports(&self, instance: &Instance) -> Result<(), Refusal> {
         let is_shared = |port: &u16| {
-            let siblings =
-                self.journal.instances.iter().filter(|other| other.id != instance.id && other.service == instance.service);
+            let siblings = self
+                .journal
+                .instances
+                .iter()
+                .filter(|other| other.id != instance.id && other.service == instance.service);
             siblings.into_iter().any(|other| other.ports.values().any(|taken| taken == port))
         };
-        let ports: Vec<(PortName, u16)> =
-            instance.ports.iter().filter(|(_, port)| !is_shared(port)).map(|(name, port)| (name.clone(), *port)).collect();
+        let ports: Vec<(PortName, u16)> = instance
+            .ports
+            .iter()
+            .filter(|(_, port)| !is_shared(port))
+            .map(|(name, port)| (name.clone(), *port))
+            .collect();
         let looked = tokio::task::spawn_blocking(move || {
-            ports.into_iter().find_map(|(name, port)| port_holder(port).map(|who| (name, port, who)))
+            ports
+                .into_iter()
+                .find_map(|(name, port)| port_holder(port).map(|who| (name, port, who)))
         });
         let Ok(Some((name, port, who))) = looked.await else { return Ok(()) };
         Err(Refusal {
@@ -149,11 +184,18 @@ impl Pipeline {
         })
     }
 
-    pub(super) fn watch(&mut self, instance: &Instance, handle: ShimHandle, question: Question, probe_state: ProbeState) {
+    pub(super) fn watch(
+        &mut self,
+        instance: &Instance,
+        handle: ShimHandle,
+        question: Question,
+        probe_state: ProbeState,
+    ) {
         let now = self.context.now();
         let ProbeState { passing_since, failures, passed, .. } = probe_state;
         if let Some(observed) = self.observed.get_mut(&instance.id) {
-            observed.process = Process::Up { since: now, passing_since, failures, passed, stopping: false };
+            observed.process =
+                Process::Up { since: now, passing_since, failures, passed, stopping: false };
         }
         let watch = Watch {
             key: (instance.id, instance.run),
@@ -193,7 +235,9 @@ impl Pipeline {
     pub(super) async fn blocked(&mut self, service: &ServiceName, by: u64) {
         let Some(holder) = self.journal.instance(by).map(Instance::name) else { return };
         let mut failure = failure_details::failure_without_instance(
-            format!("service {service} cannot be started: {holder}, which ran before, does not end and has its ports"),
+            format!(
+                "service {service} cannot be started: {holder}, which ran before, does not end and has its ports"
+            ),
             "see what its processes hang on, such as a disk; else restart this target".to_owned(),
         );
         failure.service = Some(service.clone());

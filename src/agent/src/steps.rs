@@ -1,5 +1,5 @@
-//! What each step does to the disk and to processes. Every one may be taken again after it was interrupted anywhere. Must not decide
-//! which step is next.
+//! What each step does to the disk and to processes. Every one may be taken again after it was
+//! interrupted anywhere. Must not decide which step is next.
 
 use std::{
     fs,
@@ -21,15 +21,19 @@ use super::{
     secrets::{self, Delivery},
 };
 use swell_model::{
-    digest::Digest, fleet::observation::TargetFailure, ids::ReleaseId, pipeline_file::Start, rollout::assignment::DesiredRelease,
+    digest::Digest, fleet::observation::TargetFailure, ids::ReleaseId, pipeline_file::Start,
+    rollout::assignment::DesiredRelease,
 };
 use swell_system::{files::failed, removal::remove_tree};
 
 impl Pipeline {
     /// Takes one step.
     pub(super) async fn take(&mut self, step: Step) -> Result<(), StepError> {
-        let (data, may_remove) = (self.context.data_dir.clone(), decide::may_use_ballast(&self.view(), &step));
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || ballast::adjust(&data, may_remove)).await {
+        let (data, may_remove) =
+            (self.context.data_dir.clone(), decide::may_use_ballast(&self.view(), &step));
+        if let Ok(Err(error)) =
+            tokio::task::spawn_blocking(move || ballast::adjust(&data, may_remove)).await
+        {
             tracing::warn!(pipeline = %self.name, %error, "failed to make or remove the ballast");
         }
         match step {
@@ -85,13 +89,19 @@ impl Pipeline {
         }
         let (context, folder) = (self.context.clone(), self.release_dir(release.artifact));
         tokio::spawn(async move {
-            let result = deliver::deliver(&context.distributor, &context.layers, &release, folder, &stop).await;
+            let result =
+                deliver::deliver(&context.distributor, &context.layers, &release, folder, &stop)
+                    .await;
             // Nobody receives it once the pipeline's task has ended: the next one fetches on.
             events.send(Event::Fetched(release.artifact, result)).await.ok();
         });
     }
 
-    pub(super) async fn on_secrets_fetched(&mut self, release: &DesiredRelease, result: Result<Delivery, DeliverError>) {
+    pub(super) async fn on_secrets_fetched(
+        &mut self,
+        release: &DesiredRelease,
+        result: Result<Delivery, DeliverError>,
+    ) {
         self.fetching = None;
         match result {
             _ if !self.desired.is_release(release) => {}
@@ -105,7 +115,8 @@ impl Pipeline {
         }
     }
 
-    /// A rollback must not bring a revoked secret back: kept instances that have one serve only until they are replaced.
+    /// A rollback must not bring a revoked secret back: kept instances that have one serve only
+    /// until they are replaced.
     async fn outdate_kept_instances(&mut self, delivery: &Delivery) {
         let mut journal = self.journal.clone();
         for instance in journal.instances.iter_mut().filter(|instance| instance.is_kept()) {
@@ -116,15 +127,19 @@ impl Pipeline {
         }
     }
 
-    /// Forgets the secrets that nothing needs, and saves the others if they changed. A full disk must not keep a rollback away.
+    /// Forgets the secrets that nothing needs, and saves the others if they changed. A full disk
+    /// must not keep a rollback away.
     pub(super) async fn save_secrets(&mut self) {
         self.secrets.retain(self.desired.release(), &self.journal.instances);
         if !self.secrets.is_unsaved || self.has_left {
             return;
         }
-        let (secrets, data, folder) = (self.secrets.clone(), self.context.data_dir.clone(), self.folder.clone());
+        let (secrets, data, folder) =
+            (self.secrets.clone(), self.context.data_dir.clone(), self.folder.clone());
         match tokio::task::spawn_blocking(move || secrets.save(&data, &folder)).await {
-            Ok(Err(error)) => tracing::error!(pipeline = %self.name, %error, "failed to save secrets, keeping them in memory"),
+            Ok(Err(error)) => {
+                tracing::error!(pipeline = %self.name, %error, "failed to save secrets, keeping them in memory")
+            }
             _ => self.secrets.is_unsaved = false,
         }
     }
@@ -134,7 +149,9 @@ impl Pipeline {
         let last = self.last.entry(id).or_default().clone();
         let last = if last.output.is_empty() && last.refusal.is_none() {
             let dir = self.dir_of(&instance);
-            let output = tokio::task::spawn_blocking(move || failure_details::output_tail(&dir)).await.unwrap_or_default();
+            let output = tokio::task::spawn_blocking(move || failure_details::output_tail(&dir))
+                .await
+                .unwrap_or_default();
             LastSeen { output, ..last }
         } else {
             last
@@ -145,7 +162,12 @@ impl Pipeline {
         let departure_of = move |other: &Instance| decide::departure_of(other, &desired);
         self.failed(Some(instance.run), failure, move |journal| {
             let beside = |other: &&Instance| other.release == release && other.leaves_on_failure();
-            let leaving: Vec<_> = journal.instances.iter().filter(beside).map(|other| (other.id, departure_of(other))).collect();
+            let leaving: Vec<_> = journal
+                .instances
+                .iter()
+                .filter(beside)
+                .map(|other| (other.id, departure_of(other)))
+                .collect();
             leaving.into_iter().for_each(|(id, departure)| journal.leave(id, departure));
         })
         .await;
@@ -155,25 +177,39 @@ impl Pipeline {
     /// Records why a current instance counts as unhealthy although it runs.
     pub(super) async fn stopped_answering(&mut self, id: u64) {
         let is_current = |instance: &&Instance| {
-            instance.role == Role::Current && self.desired.release().is_some_and(|release| instance.is_of(release))
+            instance.role == Role::Current
+                && self.desired.release().is_some_and(|release| instance.is_of(release))
         };
         let Some(instance) = self.journal.instance(id).filter(is_current).cloned() else { return };
         let dir = self.dir_of(&instance);
-        let output = tokio::task::spawn_blocking(move || failure_details::output_tail(&dir)).await.unwrap_or_default();
+        let output = tokio::task::spawn_blocking(move || failure_details::output_tail(&dir))
+            .await
+            .unwrap_or_default();
         let last = LastSeen { output, ..self.last.get(&id).cloned().unwrap_or_default() };
-        self.record_failure(Some(instance.run), false, failure_details::failure_of(&instance, Fault::StoppedAnswering, &last))
-            .await;
+        self.record_failure(
+            Some(instance.run),
+            false,
+            failure_details::failure_of(&instance, Fault::StoppedAnswering, &last),
+        )
+        .await;
     }
 
     /// The output in the content store that stands for failures of `release`.
     pub(super) fn uploaded_output_of(&self, release: &ReleaseId) -> Option<Digest> {
         let now = self.context.now();
-        self.uploaded_output.as_ref().filter(|uploaded| uploaded.stands_for(release, now)).map(|uploaded| uploaded.digest)
+        self.uploaded_output
+            .as_ref()
+            .filter(|uploaded| uploaded.stands_for(release, now))
+            .map(|uploaded| uploaded.digest)
     }
 
-    /// Sends the output of a failure of `release`, the desired one, to the content store where a report does not take it.
+    /// Sends the output of a failure of `release`, the desired one, to the content store where a
+    /// report does not take it.
     pub(super) fn upload_output(&mut self, release: ReleaseId, output: Vec<u8>) {
-        if self.uploads_output || !failure_details::is_long(&output) || self.uploaded_output_of(&release).is_some() {
+        if self.uploads_output
+            || !failure_details::is_long(&output)
+            || self.uploaded_output_of(&release).is_some()
+        {
             return;
         }
         self.uploads_output = true;
@@ -185,8 +221,14 @@ impl Pipeline {
         });
     }
 
-    /// Records that the desired release failed, with what follows from that, and holds the next attempt back.
-    pub(super) async fn failed(&mut self, run: Option<u64>, mut failure: TargetFailure, change: impl FnOnce(&mut Journal)) {
+    /// Records that the desired release failed, with what follows from that, and holds the next
+    /// attempt back.
+    pub(super) async fn failed(
+        &mut self,
+        run: Option<u64>,
+        mut failure: TargetFailure,
+        change: impl FnOnce(&mut Journal),
+    ) {
         let Some(release) = self.desired.release() else { return };
         failure.output_blob = run.and_then(|_| self.uploaded_output_of(&release.release));
         let mut journal = self.journal.clone();
@@ -195,8 +237,8 @@ impl Pipeline {
         change(&mut journal);
         self.commit_best_effort(journal).await;
         swell_system::crash::point("agent::failure_recorded");
-        self.hold_until =
-            self.context.now() + backoff_ms(failures, self.context.timing.retry_first, self.context.timing.retry_most);
+        self.hold_until = self.context.now()
+            + backoff_ms(failures, self.context.timing.retry_first, self.context.timing.retry_most);
     }
 
     async fn switch(&mut self) -> Result<(), StepError> {
@@ -213,7 +255,10 @@ impl Pipeline {
     }
 
     async fn leave(&mut self, id: u64) -> Result<(), StepError> {
-        let answered = matches!(self.observed.get(&id), Some(Observed { process: Process::Up { passed: true, .. }, .. }));
+        let answered = matches!(
+            self.observed.get(&id),
+            Some(Observed { process: Process::Up { passed: true, .. }, .. })
+        );
         let mut journal = self.journal.clone();
         if let Some(instance) = journal.instance_mut(id) {
             // In place there is no switch before which nobody knew of it.
@@ -255,7 +300,9 @@ impl Pipeline {
         let Some(watcher) = self.watchers.get(&id) else { return };
         watcher.stop();
         self.unprobed.remove(&id);
-        if let Some(Observed { process: Process::Up { stopping, .. }, .. }) = self.observed.get_mut(&id) {
+        if let Some(Observed { process: Process::Up { stopping, .. }, .. }) =
+            self.observed.get_mut(&id)
+        {
             *stopping = true;
         }
         swell_system::crash::point("agent::stop_asked");
@@ -283,7 +330,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Points the link `current/PIPELINE` to the release. Atomic; does nothing where it does already.
+    /// Points the link `current/PIPELINE` to the release. Atomic; does nothing where it does
+    /// already.
     pub(super) async fn link(&self, artifact: Option<Digest>) -> Result<(), StepError> {
         let folder = self.context.data_dir.join("current");
         let link = folder.join(self.name.as_str());
@@ -298,8 +346,11 @@ impl Pipeline {
             let mut beside = link.clone().into_os_string();
             beside.push("@new");
             ignore_missing(fs::remove_file(&beside)).map_err(failed("replace", &link))?;
-            let made = fs::create_dir_all(&folder).and_then(|()| std::os::unix::fs::symlink(&target, &beside));
-            let named = made.and_then(|()| fs::rename(&beside, &link)).and_then(|()| fs::File::open(&folder)?.sync_all());
+            let made = fs::create_dir_all(&folder)
+                .and_then(|()| std::os::unix::fs::symlink(&target, &beside));
+            let named = made
+                .and_then(|()| fs::rename(&beside, &link))
+                .and_then(|()| fs::File::open(&folder)?.sync_all());
             named.map_err(failed("replace", &link))
         })
         .await
@@ -314,8 +365,9 @@ impl Pipeline {
     }
 }
 
-/// Removes the folder of a release. Calls `forget` once the folder may no longer be whole, so that nothing is
-/// started from it, also where the rest cannot be removed: that is tried again when the agent starts next.
+/// Removes the folder of a release. Calls `forget` once the folder may no longer be whole, so that
+/// nothing is started from it, also where the rest cannot be removed: that is tried again when the
+/// agent starts next.
 async fn remove_release(release: PathBuf, forget: impl FnOnce()) -> Result<(), StepError> {
     let aside = release.with_extension("removed");
     let remove = |path: &Path| remove_tree(path).map_err(failed("remove", path));
@@ -342,7 +394,11 @@ mod tests {
         fs::create_dir_all(release.join("bin")).unwrap();
         fs::create_dir_all(aside.join("left")).unwrap();
         let mut was_whole_aside = false;
-        remove_release(release.clone(), || was_whole_aside = aside.join("bin").exists() && !release.exists()).await.unwrap();
+        remove_release(release.clone(), || {
+            was_whole_aside = aside.join("bin").exists() && !release.exists()
+        })
+        .await
+        .unwrap();
         assert!(was_whole_aside && !aside.exists());
     }
 }

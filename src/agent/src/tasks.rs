@@ -1,4 +1,5 @@
-//! The runs of tasks on this target: one worker for each attempt that a server lists or that has a folder. Must not know why a task runs.
+//! The runs of tasks on this target: one worker for each attempt that a server lists or that has a
+//! folder. Must not know why a task runs.
 //!
 //! - `attempt`: takes one attempt from its files to its report
 //! - `client`: its requests to the servers
@@ -16,11 +17,15 @@ use self::attempt::Attempt;
 use super::{context::Context, data_folder::names_in};
 use swell_model::ids::TaskId;
 
-/// Starts the workers, until the future is dropped. Their commands go on then, and the next agent adopts them.
+/// Starts the workers, until the future is dropped. Their commands go on then, and the next agent
+/// adopts them.
 pub(super) async fn run(context: Arc<Context>) {
-    let (mut assigned, mut workers, mut known) = (context.assigned_tasks.subscribe(), JoinSet::new(), BTreeSet::new());
-    let folder_of =
-        |name: &String| name.split_once('-').and_then(|(id, attempt)| Some((id.parse().ok()?, attempt.parse().ok()?)));
+    let (mut assigned, mut workers, mut known) =
+        (context.assigned_tasks.subscribe(), JoinSet::new(), BTreeSet::new());
+    let folder_of = |name: &String| {
+        name.split_once('-')
+            .and_then(|(id, attempt)| Some((id.parse().ok()?, attempt.parse().ok()?)))
+    };
     let folders = names_in(&context.data_dir.join("tasks")).unwrap_or_default();
     let mut wanted: BTreeSet<(TaskId, u32)> = folders.iter().filter_map(folder_of).collect();
     loop {

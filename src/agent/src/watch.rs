@@ -1,4 +1,5 @@
-//! The task beside each running instance: probes it, stops it when asked, and waits for its end. Must not know what the instance is for.
+//! The task beside each running instance: probes it, stops it when asked, and waits for its end.
+//! Must not know what the instance is for.
 
 use std::{
     path::Path,
@@ -18,7 +19,8 @@ use swell_sandbox::{
     shim::ExitRecord,
 };
 
-/// Until the first probe passes, connections are tried at least so often, so that a start is not slower than the service.
+/// Until the first probe passes, connections are tried at least so often, so that a start is not
+/// slower than the service.
 const EAGER_INTERVAL: Duration = Duration::from_millis(250);
 /// How long after its time-out a shim may take until it is killed in its turn.
 const STOP_GRACE: Duration = Duration::from_secs(15);
@@ -49,12 +51,15 @@ pub(super) struct ProbeState {
 }
 
 impl ProbeState {
-    /// Before the first probe of a process that is started or adopted at `now`. One without a probe passes from the beginning. Of one that
-    /// `is_proven` already, the first probe that fails is believed.
+    /// Before the first probe of a process that is started or adopted at `now`. One without a probe
+    /// passes from the beginning. Of one that `is_proven` already, the first probe that fails is
+    /// believed.
     pub fn first(question: &Question, is_proven: bool, now: u64) -> Self {
         match question {
             Question::Alive => Self { passing_since: Some(now), passed: true, ..Self::default() },
-            _ if is_proven => Self { passed: true, failures: UNHEALTHY_AFTER_FAILURES - 1, ..Self::default() },
+            _ if is_proven => {
+                Self { passed: true, failures: UNHEALTHY_AFTER_FAILURES - 1, ..Self::default() }
+            }
             _ => Self::default(),
         }
     }
@@ -62,9 +67,12 @@ impl ProbeState {
     /// After a probe that began at `at`.
     fn after(&self, at: u64, result: Result<(), String>) -> Self {
         match result {
-            Ok(()) => {
-                Self { passing_since: self.passing_since.or(Some(at)), failures: 0, passed: true, answer: self.answer.clone() }
-            }
+            Ok(()) => Self {
+                passing_since: self.passing_since.or(Some(at)),
+                failures: 0,
+                passed: true,
+                answer: self.answer.clone(),
+            },
             Err(answer) => {
                 // Nobody asks for more than that; a service that stays down is then no news.
                 let failures = (self.failures + 1).min(UNHEALTHY_AFTER_FAILURES);
@@ -142,19 +150,27 @@ impl Watch {
         loop {
             let began = Instant::now();
             // A stopped process still lives, and the kernel still accepts connections for it.
-            let stopped = matches!(self.question, Question::Alive | Question::Tcp(_)).then(|| self.handle.stopped_process());
+            let stopped = matches!(self.question, Question::Alive | Question::Tcp(_))
+                .then(|| self.handle.stopped_process());
             let result = match stopped.flatten() {
                 Some(pid) => Err(format!("its process {pid} was stopped by a signal")),
                 None => self.question.ask(self.health.timeout.as_duration()).await,
             };
             if result.is_err() && self.handle.has_command_ended() {
-                // Its shim is about to say how, which ends this task. Until then nobody knows whose fault the silence is.
+                // Its shim is about to say how, which ends this task. Until then nobody knows whose
+                // fault the silence is.
                 sleep(END_REPORTED_WITHIN).await;
             }
-            let probe_state = self.probe_state.after(began.duration_since(self.clock).as_millis() as u64, result);
+            let probe_state =
+                self.probe_state.after(began.duration_since(self.clock).as_millis() as u64, result);
             if probe_state != self.probe_state {
                 self.probe_state = probe_state.clone();
-                if self.probe_events.send((self.key, ProbeEvent::Changed(probe_state))).await.is_err() {
+                if self
+                    .probe_events
+                    .send((self.key, ProbeEvent::Changed(probe_state)))
+                    .await
+                    .is_err()
+                {
                     return;
                 }
             }
@@ -170,7 +186,10 @@ impl Watch {
 }
 
 /// Asks it to end and waits; a shim that does not obey is killed with all it started.
-async fn end(handle: &ShimHandle, stop_timeout: Millis) -> Result<Option<ExitRecord>, runtime::RuntimeError> {
+async fn end(
+    handle: &ShimHandle,
+    stop_timeout: Millis,
+) -> Result<Option<ExitRecord>, runtime::RuntimeError> {
     handle.stop()?;
     match timeout(stop_timeout.as_duration() + STOP_GRACE, handle.wait()).await {
         Ok(ended) => ended,
@@ -201,7 +220,10 @@ mod tests {
         }
         for failures in [1, 2, 3, 3] {
             probe_state = probe_state.after(9, Err("no".to_owned()));
-            assert_eq!((probe_state.passing_since, probe_state.failures, probe_state.passed), (None, failures, true));
+            assert_eq!(
+                (probe_state.passing_since, probe_state.failures, probe_state.passed),
+                (None, failures, true)
+            );
         }
         assert_eq!(probe_state.after(10, Ok(())).passing_since, Some(10));
     }

@@ -1,4 +1,5 @@
-//! A map of bounded size that merges in any order with the same result. Knows nothing of what it holds.
+//! A map of bounded size that merges in any order with the same result. Knows nothing of what it
+//! holds.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ pub(crate) trait Merge: Copy {
     fn merge(&mut self, other: Self);
 }
 
-/// Keeps the `MAX` lowest keys. A key that was dropped never returns, so every value that is kept is complete.
+/// Keeps the `MAX` lowest keys. A key that was dropped never returns, so every value that is kept
+/// is complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Bounded<K, V, const MAX: usize>(BTreeMap<K, V>);
 
@@ -56,12 +58,14 @@ impl<K: Serialize, V: Serialize, const MAX: usize> Serialize for Bounded<K, V, M
     }
 }
 
-impl<'de, K: Deserialize<'de> + Ord + Copy, V: Deserialize<'de> + Merge, const MAX: usize> Deserialize<'de>
-    for Bounded<K, V, MAX>
+impl<'de, K: Deserialize<'de> + Ord + Copy, V: Deserialize<'de> + Merge, const MAX: usize>
+    Deserialize<'de> for Bounded<K, V, MAX>
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut map = Self::default();
-        Vec::<(K, V)>::deserialize(deserializer)?.into_iter().for_each(|(key, value)| map.add(key, value));
+        Vec::<(K, V)>::deserialize(deserializer)?
+            .into_iter()
+            .for_each(|(key, value)| map.add(key, value));
         Ok(map)
     }
 }
@@ -78,7 +82,8 @@ mod tests {
 
     #[test]
     fn oversized_list_keeps_its_lowest_keys() {
-        let map: Bounded<u8, u8, 2> = serde_json::from_str("[[9,1],[5,1],[7,1],[9,1],[5,1]]").unwrap();
+        let map: Bounded<u8, u8, 2> =
+            serde_json::from_str("[[9,1],[5,1],[7,1],[9,1],[5,1]]").unwrap();
         assert_eq!(serde_json::to_string(&map).unwrap(), "[[5,2],[7,1]]");
     }
 }

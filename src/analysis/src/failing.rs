@@ -4,10 +4,12 @@ use crate::totals::Figures;
 
 /// Judges the figures of the last minute. Failing begins at 10 errors and 5 % of the requests.
 ///
-/// It ends below 3 errors or 2 %. The gap keeps a deployment near the limit from changing its state every second.
+/// It ends below 3 errors or 2 %. The gap keeps a deployment near the limit from changing its state
+/// every second.
 pub fn is_failing(figures: Figures, was_failing: bool) -> bool {
     let (errors_min, percent_min) = if was_failing { (3, 2) } else { (10, 5) };
-    figures.errors >= errors_min && u128::from(figures.errors) * 100 >= u128::from(figures.requests) * percent_min
+    figures.errors >= errors_min
+        && u128::from(figures.errors) * 100 >= u128::from(figures.requests) * percent_min
 }
 
 #[cfg(test)]
@@ -16,8 +18,10 @@ mod tests {
 
     #[test]
     fn failing_begins_at_a_higher_rate_than_it_ends() {
-        let both =
-            |errors, requests| [false, true].map(|was| is_failing(Figures { requests, errors, ..Figures::default() }, was));
+        let both = |errors, requests| {
+            [false, true]
+                .map(|was| is_failing(Figures { requests, errors, ..Figures::default() }, was))
+        };
         assert_eq!(both(10, 200), [true, true]);
         assert_eq!([both(10, 201), both(9, 9), both(3, 150)], [[false, true]; 3]);
         assert_eq!([both(3, 151), both(2, 2), both(0, 0)], [[false, false]; 3]);

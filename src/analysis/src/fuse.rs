@@ -1,4 +1,5 @@
-//! A gateway's own defense against a release that fails every request. It needs no server, and knows nothing of the judge.
+//! A gateway's own defense against a release that fails every request. It needs no server, and
+//! knows nothing of the judge.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use crate::split::User;
 const FAILURES_MIN: u64 = 20;
 const USERS_MIN: usize = 5;
 
-/// Users whom the old release must have answered during the streak. Counting requests would let one client make up that number.
+/// Users whom the old release must have answered during the streak. Counting requests would let one
+/// client make up that number.
 const OLD_USERS_MIN: usize = 10;
 
 /// The old release must have answered so many users for each one that it failed.
@@ -16,9 +18,11 @@ const OLD_USERS_PER_FAILED: usize = 4;
 /// The most users that one set holds. So many answered users always suffice.
 const USERS_MAX: usize = 256;
 
-/// Blows after 20 failures in a row of the new release, from at least five users, while the old release answers.
+/// Blows after 20 failures in a row of the new release, from at least five users, while the old
+/// release answers.
 ///
-/// An outage that hits both releases does not blow it. Neither does a flood of requests that fail in both.
+/// An outage that hits both releases does not blow it. Neither does a flood of requests that fail
+/// in both.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fuse {
     is_blown: bool,
@@ -44,12 +48,15 @@ impl Fuse {
         if users.len() < USERS_MAX {
             users.insert(user);
         }
-        // Only a failure blows the fuse. After a shared outage, the old release may just be the first to be asked again.
+        // Only a failure blows the fuse. After a shared outage, the old release may just be the
+        // first to be asked again.
         if is_new {
             self.failures += 1;
-            let needed = (self.failed_by_old.len() * OLD_USERS_PER_FAILED).clamp(OLD_USERS_MIN, USERS_MAX);
-            self.is_blown =
-                self.failures >= FAILURES_MIN && self.failed_by_new.len() >= USERS_MIN && self.answered_by_old.len() >= needed;
+            let needed =
+                (self.failed_by_old.len() * OLD_USERS_PER_FAILED).clamp(OLD_USERS_MIN, USERS_MAX);
+            self.is_blown = self.failures >= FAILURES_MIN
+                && self.failed_by_new.len() >= USERS_MIN
+                && self.answered_by_old.len() >= needed;
         }
     }
 
@@ -108,7 +115,8 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         for flood in [0.3, 0.5, 0.7, 0.9, 0.99] {
             let mut fuse = Fuse::default();
-            (0..200_000).for_each(|n| fuse.record(User(n), random.f64() < 0.25, random.f64() < flood));
+            (0..200_000)
+                .for_each(|n| fuse.record(User(n), random.f64() < 0.25, random.f64() < flood));
             assert!(!fuse.is_blown(), "{flood}");
         }
     }

@@ -1,4 +1,5 @@
-//! Latencies in buckets that grow by 9 %, from a microsecond to over an hour. Knows nothing of arms or errors.
+//! Latencies in buckets that grow by 9 %, from a microsecond to over an hour. Knows nothing of arms
+//! or errors.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,8 @@ const PER_DOUBLING: f64 = 8.0;
 /// 256 × 2^(k/8) for k from 1 to 7: where the buckets within one doubling begin.
 const STARTS: [u64; 7] = [279, 304, 332, 362, 395, 431, 470];
 
-/// The bucket of a latency. Its number is a logarithm, so the mean of such numbers gives the geometric mean.
+/// The bucket of a latency. Its number is a logarithm, so the mean of such numbers gives the
+/// geometric mean.
 pub(crate) fn bucket_of(latency_us: u64) -> u8 {
     let latency_us = latency_us.clamp(1, u32::MAX.into());
     let doublings = latency_us.ilog2();
@@ -63,7 +65,10 @@ impl Histogram {
     /// Counts the latencies in buckets that lie wholly above `latency_us`.
     pub(crate) fn count_above(&self, latency_us: f64) -> u64 {
         let limit = bucket_of(latency_us as u64);
-        self.buckets().filter(|(bucket, _)| *bucket > limit).map(|(_, count)| count).fold(0, u64::saturating_add)
+        self.buckets()
+            .filter(|(bucket, _)| *bucket > limit)
+            .map(|(_, count)| count)
+            .fold(0, u64::saturating_add)
     }
 
     /// The latency in microseconds that this share of the requests does not exceed, within 5 %.
@@ -81,7 +86,8 @@ impl Histogram {
     pub(crate) fn mean_bucket(&self) -> (f64, f64) {
         let total = self.count() as f64;
         let mean_of = |value: &dyn Fn(f64) -> f64| {
-            self.buckets().map(|(bucket, count)| value(bucket.into()) * count as f64).sum::<f64>() / total
+            self.buckets().map(|(bucket, count)| value(bucket.into()) * count as f64).sum::<f64>()
+                / total
         };
         let mean = mean_of(&|bucket| bucket);
         (mean, libm::sqrt(mean_of(&|bucket| (bucket - mean) * (bucket - mean)) / total))
@@ -107,7 +113,8 @@ mod tests {
 
     #[test]
     fn oversized_histogram_is_cut_when_read() {
-        let mut histogram: Histogram = serde_json::from_value(serde_json::json!([250, vec![u64::MAX; 1000]])).unwrap();
+        let mut histogram: Histogram =
+            serde_json::from_value(serde_json::json!([250, vec![u64::MAX; 1000]])).unwrap();
         histogram.add(&histogram.clone());
         assert_eq!((histogram.1.len(), histogram.count()), (6, u64::MAX));
         assert!(histogram.quantile(0.99).is_some());

@@ -1,4 +1,5 @@
-//! Turns a report into a finding. Keeps no state, and does not know what a rollout does with the finding.
+//! Turns a report into a finding. Keeps no state, and does not know what a rollout does with the
+//! finding.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,12 +23,14 @@ pub enum Symptom {
     Latency,
 }
 
-/// The judge's opinion of the new release. The gravest finding that applies is given, and it sorts first.
+/// The judge's opinion of the new release. The gravest finding that applies is given, and it sorts
+/// first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Finding {
     /// The release is worse. It is safe to act on this at any second.
     Worse(Symptom),
-    /// The plain rule holds. Act on this only at the end of a bake: before that, it comes and goes by chance.
+    /// The plain rule holds. Act on this only at the end of a bake: before that, it comes and goes
+    /// by chance.
     Suspect(Symptom),
     /// One side has fewer than [`REQUESTS_MIN`] requests.
     TooFewRequests,
@@ -89,7 +92,8 @@ fn sequential_tests(report: &Report, rules: &Rules) -> Vec<Test> {
     if !rules.sequential || !shares.has_control() || shares.weight == Weight::ZERO {
         return Vec::new();
     }
-    let test = |symptom, evidence, share| Test { symptom, evidence, needed: rules.evidence_needed(share) };
+    let test =
+        |symptom, evidence, share| Test { symptom, evidence, needed: rules.evidence_needed(share) };
     vec![
         test(Symptom::Errors, sequential::errors(report, shares, limits), ERRORS_BUDGET),
         test(Symptom::Latency, sequential::typical_latency(report, limits), LATENCY_BUDGET),

@@ -1,12 +1,15 @@
-//! Splits users between two releases and judges whether the new one is worse. Pure: no I/O, no clock, no randomness.
+//! Splits users between two releases and judges whether the new one is worse. Pure: no I/O, no
+//! clock, no randomness.
 //!
-//! A gateway asks [`Shares::arm`] which release serves a user, and gives each outcome to a [`Recorder`]. The leader merges the
-//! [`Report`]s of all gateways and calls [`judge()`] every second.
+//! A gateway asks [`Shares::arm`] which release serves a user, and gives each outcome to a
+//! [`Recorder`]. The leader merges the [`Report`]s of all gateways and calls [`judge()`] every
+//! second.
 //!
 //! - `split`: weights, users and arms
 //! - `totals`, `histogram`, `recent`: counts and latencies of requests
 //! - `recorder`, `report`, `bounded`: what a gateway measures during a bake
-//! - `judge`, `limits`: the finding, from the tests in `sequential`, `plain` and `wide`, which share `statistics`
+//! - `judge`, `limits`: the finding, from the tests in `sequential`, `plain` and `wide`, which
+//!   share `statistics`
 //! - `fuse`, `failing`: simple rules that need no judge
 //! - `detectable`: what the judge can find with a given amount of traffic
 //! - `kayenta`: comparing two series of a metric

@@ -31,7 +31,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// The ratio of error rates that must be found. It is above 1, so that it differs from the margin.
+    /// The ratio of error rates that must be found. It is above 1, so that it differs from the
+    /// margin.
     pub(crate) fn error_ratio(self) -> f64 {
         f64::from(self.error_rate.max(1010)) / 1000.0
     }
@@ -41,7 +42,8 @@ impl Limits {
         1.0 + (self.error_ratio() - 1.0) / 5.0
     }
 
-    /// The share of failed requests above which the new release counts as worse than one that fails `old_share`. Shares run from 0 to 1.
+    /// The share of failed requests above which the new release counts as worse than one that fails
+    /// `old_share`. Shares run from 0 to 1.
     pub fn error_share_max(self, old_share: f64) -> f64 {
         (old_share * self.error_ratio()).max(old_share + ERROR_GROWTH_MIN)
     }

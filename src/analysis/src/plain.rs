@@ -1,4 +1,5 @@
-//! The plain rule: compares requests instead of users. It also works with few users, but it is meant for one look at a bake's end.
+//! The plain rule: compares requests instead of users. It also works with few users, but it is
+//! meant for one look at a bake's end.
 
 use crate::{
     limits::{Limits, REQUESTS_MIN, Rules},
@@ -14,7 +15,8 @@ const EVENTS_MIN: f64 = 5.0;
 /// Standard deviations by which a difference must exceed chance.
 const DEVIATIONS_MIN: f64 = 3.0;
 
-/// Whether the new release's error rate is above the limit, even without short bursts and without one unlucky user.
+/// Whether the new release's error rate is above the limit, even without short bursts and without
+/// one unlucky user.
 pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> bool {
     let old = Rate::of_old(old);
     let holds = |excused: u64| {
@@ -24,44 +26,60 @@ pub(crate) fn has_more_errors(report: &Report, old: &Totals, rules: &Rules) -> b
             && new.excess_over(old, 1.0) >= DEVIATIONS_MIN
     };
     // Looking for excuses takes far longer than the rule, and a good release rarely needs one.
-    holds(0) && holds(in_bursts(report, |second| second.errors).saturating_add(of_unlucky_user(report, rules.shares)))
+    holds(0)
+        && holds(
+            in_bursts(report, |second| second.errors)
+                .saturating_add(of_unlucky_user(report, rules.shares)),
+        )
 }
 
-/// Whether the new release's median or 99th percentile is above the limit, even without short stalls.
+/// Whether the new release's median or 99th percentile is above the limit, even without short
+/// stalls.
 pub(crate) fn is_slower(report: &Report, old: &Totals, limits: Limits) -> bool {
     let (new, old) = (&report.new.latencies, &old.latencies);
     if new.count().min(old.count()) < REQUESTS_MIN {
         return false;
     }
     let holds = |quantile: f64, stalled: u64| {
-        let Some(slow_us) = old.quantile(quantile).map(|old_us| limits.slow_us(old_us)) else { return false };
+        let Some(slow_us) = old.quantile(quantile).map(|old_us| limits.slow_us(old_us)) else {
+            return false;
+        };
         let new = Rate::new(new.count_above(slow_us).saturating_sub(stalled), new.count());
         let old = Rate::new(old.count_above(slow_us), old.count());
         new.events >= EVENTS_MIN
             && new.excess_over_share(1.0 - quantile) >= DEVIATIONS_MIN
             && new.excess_over(old, 1.0) >= DEVIATIONS_MIN
     };
-    [0.5, 0.99].into_iter().any(|quantile| holds(quantile, 0) && holds(quantile, in_bursts(report, |second| second.slow)))
+    [0.5, 0.99].into_iter().any(|quantile| {
+        holds(quantile, 0) && holds(quantile, in_bursts(report, |second| second.slow))
+    })
 }
 
-/// The events of the whole bake that bursts explain. A long bake is estimated from the seconds that the report still has.
+/// The events of the whole bake that bursts explain. A long bake is estimated from the seconds that
+/// the report still has.
 fn in_bursts(report: &Report, count: fn(Second) -> u64) -> u64 {
     let covered: f64 = report.seconds.values().map(|second| second.requests as f64).sum();
-    (bursts(report.each_second(count)) as f64 * (report.new.requests as f64 / covered.max(1.0))) as u64
+    (bursts(report.each_second(count)) as f64 * (report.new.requests as f64 / covered.max(1.0)))
+        as u64
 }
 
 /// The errors that the new arm's worst user has above the next worst.
 ///
-/// A busy client that fails with every release lands in some arm. It is excused only as far as the baseline had that many errors.
+/// A busy client that fails with every release lands in some arm. It is excused only as far as the
+/// baseline had that many errors.
 fn of_unlucky_user(report: &Report, shares: Shares) -> u64 {
     if !shares.has_control() {
         return 0;
     }
     let (mut worst, mut next) = (0, 0);
-    for (_, failures) in report.marks.iter().filter(|(user, _)| shares.side(*user) == Some(Side::New)) {
+    for (_, failures) in
+        report.marks.iter().filter(|(user, _)| shares.side(*user) == Some(Side::New))
+    {
         (worst, next) = (failures.count.max(worst), failures.count.min(worst).max(next));
     }
-    let requests: f64 = [&report.new, &report.paired, &report.rest].iter().map(|arm| arm.requests as f64).sum();
-    let usual_errors = requests * Rate::new(report.baseline.errors, report.baseline.requests).share();
+    let requests: f64 =
+        [&report.new, &report.paired, &report.rest].iter().map(|arm| arm.requests as f64).sum();
+    let usual_errors =
+        requests * Rate::new(report.baseline.errors, report.baseline.requests).share();
     u64::from(worst - next).min(usual_errors as u64)
 }

@@ -17,7 +17,8 @@ pub struct Recent {
 }
 
 impl Recent {
-    /// Counts a request that ended in `second`. If the clock has jumped back, the history moves back with it.
+    /// Counts a request that ended in `second`. If the clock has jumped back, the history moves
+    /// back with it.
     pub fn record(&mut self, second: u64, outcome: Outcome) {
         let slot = second / SLOT_SECONDS;
         let newest = self.slots.back().map(|(newest, _)| *newest);
@@ -35,12 +36,17 @@ impl Recent {
         }
     }
 
-    /// The totals of the last `seconds`, five minutes at most. Up to four earlier seconds may be included.
+    /// The totals of the last `seconds`, five minutes at most. Up to four earlier seconds may be
+    /// included.
     pub fn totals(&self, now_second: u64, seconds: u64) -> Totals {
-        let first = now_second.saturating_add(1).saturating_sub(seconds.min(SLOTS * SLOT_SECONDS)) / SLOT_SECONDS;
+        let first = now_second.saturating_add(1).saturating_sub(seconds.min(SLOTS * SLOT_SECONDS))
+            / SLOT_SECONDS;
         let wanted = first..=now_second / SLOT_SECONDS + 1;
         let mut sum = Totals::default();
-        self.slots.iter().filter(|(slot, _)| wanted.contains(slot)).for_each(|(_, totals)| sum.add(totals));
+        self.slots
+            .iter()
+            .filter(|(slot, _)| wanted.contains(slot))
+            .for_each(|(_, totals)| sum.add(totals));
         sum
     }
 
@@ -63,7 +69,10 @@ mod tests {
     #[test]
     fn only_the_last_five_minutes_are_kept() {
         let recent = one_each_second(0..1000);
-        assert_eq!([60, 300, u64::MAX].map(|seconds| recent.totals(999, seconds).requests), [60, 300, 300]);
+        assert_eq!(
+            [60, 300, u64::MAX].map(|seconds| recent.totals(999, seconds).requests),
+            [60, 300, 300]
+        );
         assert_eq!(recent.totals(2000, 300).requests, 0);
         assert!(recent.slots.len() <= 61);
     }

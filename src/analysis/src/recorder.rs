@@ -1,4 +1,5 @@
-//! A gateway's measurements of one service at one weight. Runs for every request, and knows nothing of the verdict.
+//! A gateway's measurements of one service at one weight. Runs for every request, and knows nothing
+//! of the verdict.
 
 use std::cmp::Reverse;
 
@@ -40,10 +41,17 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Starts to record at the Unix time `now_ms`. `baseline` holds the old release's last minutes at this gateway, and may be empty.
+    /// Starts to record at the Unix time `now_ms`. `baseline` holds the old release's last minutes
+    /// at this gateway, and may be empty.
     ///
     /// Latencies are left out during the warm-up. Errors count from the first request.
-    pub fn new(shares: Shares, limits: Limits, warm_up_ms: u64, baseline: Totals, now_ms: u64) -> Self {
+    pub fn new(
+        shares: Shares,
+        limits: Limits,
+        warm_up_ms: u64,
+        baseline: Totals,
+        now_ms: u64,
+    ) -> Self {
         let mut recorder = Self {
             shares,
             limits,
@@ -125,7 +133,9 @@ impl Recorder {
         old.add(&self.report.paired.latencies);
         old.add(&self.report.rest.latencies);
         if old.count() >= ESTIMATE_LATENCIES {
-            let above = |quantile| old.quantile(quantile).map_or(u64::MAX, |old_us| self.limits.slow_us(old_us) as u64);
+            let above = |quantile| {
+                old.quantile(quantile).map_or(u64::MAX, |old_us| self.limits.slow_us(old_us) as u64)
+            };
             (self.slow_us, self.very_slow_us) = (above(0.9), above(0.99));
             self.are_thresholds_settled = old.count() >= SETTLED_LATENCIES;
         }
@@ -157,7 +167,8 @@ impl Recorder {
         }
         if latency_us > self.very_slow_us {
             let second = self.second();
-            let ticket = SipHasher13::new_with_keys(second.into(), 0).hash(&user.0.to_le_bytes()) as u32;
+            let ticket =
+                SipHasher13::new_with_keys(second.into(), 0).hash(&user.0.to_le_bytes()) as u32;
             self.report.draws.add(second, Draw { ticket, user });
         }
     }
@@ -181,7 +192,11 @@ mod tests {
         let (mut recorder, mut random) = (recorder(0), fastrand::Rng::with_seed(seed));
         for n in 0..10_000 {
             let latency_us = Some(if random.u8(..200) == 0 { 900_000 } else { 1000 });
-            recorder.record(User(random.u64(..)), Outcome { failed: true, latency_us }, START_MS + n * seconds / 10);
+            recorder.record(
+                User(random.u64(..)),
+                Outcome { failed: true, latency_us },
+                START_MS + n * seconds / 10,
+            );
         }
         recorder
     }
@@ -202,13 +217,18 @@ mod tests {
         recorder.record(User(1), Outcome::default(), START_MS);
         recorder.record_broken(User(1), START_MS);
         let report = recorder.report();
-        assert_eq!((report.new.requests, report.new.errors, report.marks.iter().count()), (1, 1, 1));
+        assert_eq!(
+            (report.new.requests, report.new.errors, report.marks.iter().count()),
+            (1, 1, 1)
+        );
     }
 
     #[test]
     fn seconds_go_on_after_the_clock_jumps_back() {
         let mut recorder = recorder(0);
-        (0..5).for_each(|second| recorder.record(User(1), FAILED, START_MS - 3_600_000 + second * 1000));
+        (0..5).for_each(|second| {
+            recorder.record(User(1), FAILED, START_MS - 3_600_000 + second * 1000)
+        });
         assert_eq!(recorder.report().seconds.iter().count(), 5);
     }
 
@@ -242,6 +262,9 @@ mod tests {
         let bytes = rmp_serde::to_vec_named(&report).unwrap();
         assert!(bytes.len() < 100_000, "{}", bytes.len());
         assert_eq!(rmp_serde::from_slice::<Report>(&bytes).unwrap(), report);
-        assert_eq!(serde_json::from_str::<Report>(&serde_json::to_string(&report).unwrap()).unwrap(), report);
+        assert_eq!(
+            serde_json::from_str::<Report>(&serde_json::to_string(&report).unwrap()).unwrap(),
+            report
+        );
     }
 }

@@ -18,10 +18,12 @@ const SECONDS_MAX: usize = 360;
 /// Users on each side whose latencies are kept.
 const SAMPLE_MAX: usize = 128;
 
-/// A round lasts at least this long. Heavy traffic fills the marks at once, and the judge needs several seconds of them.
+/// A round lasts at least this long. Heavy traffic fills the marks at once, and the judge needs
+/// several seconds of them.
 const ROUND_SECONDS_MIN: u32 = 10;
 
-/// Declares a struct that is written as a list. A report holds thousands of them, and names would triple its size.
+/// Declares a struct that is written as a list. A report holds thousands of them, and names would
+/// triple its size.
 macro_rules! compact {
     ($(#[$meta:meta])* struct $name:ident { $($(#[$field_meta:meta])* $field:ident: $type:ty,)* }) => {
         $(#[$meta])*
@@ -63,12 +65,17 @@ impl Failures {
 impl Merge for Failures {
     fn merge(&mut self, other: Self) {
         let first = self.first.min(other.first);
-        *self = Self { first, span: self.last().max(other.last()) - first, count: self.count.saturating_add(other.count) };
+        *self = Self {
+            first,
+            span: self.last().max(other.last()) - first,
+            count: self.count.saturating_add(other.count),
+        };
     }
 }
 
 compact! {
-    /// The one user who represents all very slow requests of a second. The lowest ticket wins, also across gateways.
+    /// The one user who represents all very slow requests of a second. The lowest ticket wins, also
+    /// across gateways.
     struct Draw {
         ticket: u32,
         user: User,
@@ -114,7 +121,8 @@ compact! {
         requests: u64,
         /// Errors of the new arm.
         errors: u64,
-        /// Requests of the new arm that were slow compared with the old release's p90. They show when it stalled.
+        /// Requests of the new arm that were slow compared with the old release's p90. They show
+        /// when it stalled.
         slow: u64,
         /// Latencies of two groups of equal size. Without a control, `new` has those of all users.
         new: Typical,
@@ -132,7 +140,8 @@ impl Merge for Second {
     }
 }
 
-/// Everything that the judge needs, from one gateway or merged from several. Its size is bounded, also when it is deserialized.
+/// Everything that the judge needs, from one gateway or merged from several. Its size is bounded,
+/// also when it is deserialized.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
@@ -152,7 +161,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Adds the report of another gateway. The order does not matter, but a report that is merged twice counts twice.
+    /// Adds the report of another gateway. The order does not matter, but a report that is merged
+    /// twice counts twice.
     pub fn merge(&mut self, other: &Self) {
         self.new.add(&other.new);
         self.paired.add(&other.paired);
@@ -165,7 +175,8 @@ impl Report {
         self.control_users.merge(&other.control_users);
     }
 
-    /// Whether the round must end because no more marks fit. Until it ends, the report keeps a fair sample of them.
+    /// Whether the round must end because no more marks fit. Until it ends, the report keeps a fair
+    /// sample of them.
     pub fn is_full(&self) -> bool {
         let seconds = || {
             let first = self.marks.values().map(|mark| mark.first).min().unwrap_or(0);
@@ -174,7 +185,8 @@ impl Report {
         self.draws.is_full() || (self.marks.is_full() && seconds() >= ROUND_SECONDS_MIN)
     }
 
-    /// The figures of the new release, and those of the control. At [`crate::Weight::ALL`] the baseline takes the control's place.
+    /// The figures of the new release, and those of the control. At [`crate::Weight::ALL`] the
+    /// baseline takes the control's place.
     pub fn figures(&self, shares: Shares) -> (Figures, Figures) {
         (self.new.figures(), self.old(shares).figures())
     }

@@ -1,6 +1,8 @@
-//! The tests that may be looked at every second. Each compares the new arm with the control, and gives its evidence as log E.
+//! The tests that may be looked at every second. Each compares the new arm with the control, and
+//! gives its evidence as log E.
 //!
-//! If the new release is no worse, E reaches 1/α with a chance of at most α, however often one looks (Ville's inequality).
+//! If the new release is no worse, E reaches 1/α with a chance of at most α, however often one
+//! looks (Ville's inequality).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,10 +39,15 @@ pub(crate) struct Bet {
 impl Bet {
     pub(crate) fn on_errors(shares: Shares, limits: Limits) -> Self {
         let (new, control) = (shares.weight.as_f64(), shares.control().as_f64());
-        Self { chance: new / (new + control), margin: limits.error_margin(), ratio: limits.error_ratio() }
+        Self {
+            chance: new / (new + control),
+            margin: limits.error_margin(),
+            ratio: limits.error_ratio(),
+        }
     }
 
-    /// For each alternative, what a mark in the new arm and a mark in the control add to its logarithm.
+    /// For each alternative, what a mark in the new arm and a mark in the control add to its
+    /// logarithm.
     pub(crate) fn steps(self) -> [(f64, f64); ALTERNATIVES.len()] {
         let scale = |ratio: f64| ratio * self.chance + 1.0 - self.chance;
         ALTERNATIVES.map(|multiple| {
@@ -52,9 +59,12 @@ impl Bet {
 
     /// The logarithm of E after so many marks on each side.
     fn evidence(self, marks: Tally) -> f64 {
-        let logs = self.steps().map(|(new, control)| f64::from(marks.new) * new + f64::from(marks.control) * control);
+        let logs = self
+            .steps()
+            .map(|(new, control)| f64::from(marks.new) * new + f64::from(marks.control) * control);
         let largest = logs.into_iter().fold(f64::MIN, f64::max);
-        largest + log(logs.iter().map(|value| exp(value - largest)).sum::<f64>() / logs.len() as f64)
+        largest
+            + log(logs.iter().map(|value| exp(value - largest)).sum::<f64>() / logs.len() as f64)
     }
 }
 
@@ -81,8 +91,8 @@ pub(crate) fn failed_users(report: &Report, shares: Shares) -> Tally {
 
 /// Evidence that more users of the new release have failures.
 ///
-/// One restart fails many users at once, so bursts are left out. A user who fails again later is not part of a burst,
-/// provided that the arm has as many errors outside bursts.
+/// One restart fails many users at once, so bursts are left out. A user who fails again later is
+/// not part of a burst, provided that the arm has as many errors outside bursts.
 pub(crate) fn errors(report: &Report, shares: Shares, limits: Limits) -> f64 {
     let (bet, mut users) = (Bet::on_errors(shares, limits), failed_users(report, shares));
     // Leaving out bursts takes time, and can only lower the evidence.
@@ -96,14 +106,16 @@ pub(crate) fn errors(report: &Report, shares: Shares, limits: Limits) -> f64 {
         }
     }
     users.new -= bursts(by_second.into_iter()) as u32;
-    let lasting_errors = report.new.errors.saturating_sub(bursts(report.each_second(|second| second.errors)));
+    let lasting_errors =
+        report.new.errors.saturating_sub(bursts(report.each_second(|second| second.errors)));
     users.new = u64::from(users.new).min(lasting_errors) as u32;
     bet.evidence(users)
 }
 
 /// Evidence that more users of the new release have very slow requests.
 ///
-/// Each user counts once, and the seconds after a mark are skipped, so that one stall gives one mark.
+/// Each user counts once, and the seconds after a mark are skipped, so that one stall gives one
+/// mark.
 pub(crate) fn tail_latency(report: &Report, shares: Shares) -> f64 {
     let (mut marks, mut users, mut next) = (Tally::default(), BTreeSet::new(), 0);
     for (second, draw) in report.draws.iter() {
@@ -117,7 +129,8 @@ pub(crate) fn tail_latency(report: &Report, shares: Shares) -> f64 {
 
 /// Evidence that the typical request of the new release is slower than the limit allows.
 ///
-/// It must be slower in most seconds, which a stall cannot cause, and for most users, which one heavy user cannot cause.
+/// It must be slower in most seconds, which a stall cannot cause, and for most users, which one
+/// heavy user cannot cause.
 pub(crate) fn typical_latency(report: &Report, limits: Limits) -> f64 {
     let seconds = slower_seconds(report, limits);
     if seconds <= 0.0 {
@@ -127,7 +140,8 @@ pub(crate) fn typical_latency(report: &Report, limits: Limits) -> f64 {
     seconds.min(deviations * deviations / 2.0)
 }
 
-/// A sign test. Between two groups of equal size, an equally fast release is the slower one in half of the seconds at most.
+/// A sign test. Between two groups of equal size, an equally fast release is the slower one in half
+/// of the seconds at most.
 fn slower_seconds(report: &Report, limits: Limits) -> f64 {
     let mut marks = Tally::default();
     let (mut new, mut control) = (Typical::default(), Typical::default());
@@ -144,7 +158,8 @@ fn slower_seconds(report: &Report, limits: Limits) -> f64 {
     Bet { chance: 0.5, margin: 1.0, ratio: 2.0 }.evidence(marks)
 }
 
-/// By how many standard deviations the sampled users of the new release rank as slower than those of the control (Mann-Whitney).
+/// By how many standard deviations the sampled users of the new release rank as slower than those
+/// of the control (Mann-Whitney).
 pub(crate) fn slower_users(report: &Report) -> f64 {
     let latency = |user: Typical| (user.count > 0).then(|| user.latency_us());
     let new: Vec<f64> = report.new_users.values().filter_map(latency).collect();
@@ -163,7 +178,10 @@ mod tests {
     use crate::split::Weight;
 
     fn bet() -> Bet {
-        Bet::on_errors(Shares { weight: Weight(50_000), paired: Weight(500_000) }, Limits::default())
+        Bet::on_errors(
+            Shares { weight: Weight(50_000), paired: Weight(500_000) },
+            Limits::default(),
+        )
     }
 
     #[test]

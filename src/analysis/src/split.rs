@@ -8,7 +8,9 @@ use siphasher::sip::SipHasher24;
 const MILLION: u32 = 1_000_000;
 
 /// A share of the users, in millionths. A value above a million means all users.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct Weight(pub u32);
 
 impl Weight {
@@ -17,7 +19,8 @@ impl Weight {
     /// Every user, which leaves no control group.
     pub const ALL: Self = Self(MILLION);
 
-    /// The share `part / whole`, rounded down. A part above zero gets at least one millionth, unless `whole` is zero.
+    /// The share `part / whole`, rounded down. A part above zero gets at least one millionth,
+    /// unless `whole` is zero.
     pub fn of(part: u64, whole: u64) -> Self {
         if part == 0 || whole == 0 {
             return Self::ZERO;
@@ -36,7 +39,8 @@ impl Weight {
     }
 }
 
-/// Shows one decimal, or two significant digits below 1 %. Rounds down, so only [`Weight::ALL`] reads "100%".
+/// Shows one decimal, or two significant digits below 1 %. Rounds down, so only [`Weight::ALL`]
+/// reads "100%".
 impl fmt::Display for Weight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millionths = self.millionths();
@@ -47,12 +51,14 @@ impl fmt::Display for Weight {
     }
 }
 
-/// The salted hash of a user's id. A request without an id gets a random number, and so counts as a user of its own.
+/// The salted hash of a user's id. A request without an id gets a random number, and so counts as a
+/// user of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct User(pub u64);
 
 impl User {
-    /// Hashes an id with the salt of the split. Without the salt, nobody can compute which arm an id falls into.
+    /// Hashes an id with the salt of the split. Without the salt, nobody can compute which arm an
+    /// id falls into.
     pub fn of(salt: &[u8; 16], id: &[u8]) -> Self {
         Self(SipHasher24::new_with_key(salt).hash(id))
     }
@@ -146,7 +152,8 @@ mod tests {
 
     #[test]
     fn weight_rounds_down_but_never_to_nothing() {
-        let cases = [(1, 3, 333_333), (1, u64::MAX, 1), (0, 5, 0), (5, 0, 0), (u64::MAX, 2, MILLION)];
+        let cases =
+            [(1, 3, 333_333), (1, u64::MAX, 1), (0, 5, 0), (5, 0, 0), (u64::MAX, 2, MILLION)];
         for (part, whole, expected) in cases {
             assert_eq!(Weight::of(part, whole), Weight(expected));
         }
@@ -154,8 +161,12 @@ mod tests {
 
     #[test]
     fn weight_is_shown_as_a_short_percentage() {
-        let shown = [0, 1, 20, 1_250, 50_000, 83_333, 100_000, 999_999, MILLION, u32::MAX].map(|w| Weight(w).to_string());
-        assert_eq!(shown, ["0%", "0.0001%", "0.002%", "0.12%", "5%", "8.3%", "10%", "99.9%", "100%", "100%"]);
+        let shown = [0, 1, 20, 1_250, 50_000, 83_333, 100_000, 999_999, MILLION, u32::MAX]
+            .map(|w| Weight(w).to_string());
+        assert_eq!(
+            shown,
+            ["0%", "0.0001%", "0.002%", "0.12%", "5%", "8.3%", "10%", "99.9%", "100%", "100%"]
+        );
     }
 
     #[test]
@@ -169,15 +180,22 @@ mod tests {
                 let user = User::of(b"0123456789abcdef", id(n.into()).as_bytes());
                 let is_new = weights.map(|weight| shares(weight, 500_000).arm(user) == Arm::New);
                 assert!(is_new.is_sorted());
-                counts.iter_mut().zip(is_new).for_each(|(count, is_new)| *count += u32::from(is_new));
+                counts
+                    .iter_mut()
+                    .zip(is_new)
+                    .for_each(|(count, is_new)| *count += u32::from(is_new));
             }
-            assert!(counts.iter().zip(weights).all(|(count, weight)| count.abs_diff(weight) < 2_000), "{counts:?}");
+            assert!(
+                counts.iter().zip(weights).all(|(count, weight)| count.abs_diff(weight) < 2_000),
+                "{counts:?}"
+            );
         }
     }
 
     #[test]
     fn arms_follow_one_another() {
-        let arms = [0, 49_999, 50_000, 499_999, 500_000].map(|position| shares(50_000, 500_000).arm(User(position)));
+        let arms = [0, 49_999, 50_000, 499_999, 500_000]
+            .map(|position| shares(50_000, 500_000).arm(User(position)));
         assert_eq!(arms, [Arm::New, Arm::New, Arm::Paired, Arm::Paired, Arm::Rest]);
         assert_eq!(shares(50_000, 0).arm(User(50_000)), Arm::Rest);
     }

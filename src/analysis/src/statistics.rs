@@ -10,13 +10,16 @@ pub(crate) const BURST_SECONDS: u32 = 3;
 /// A second is compared with so many seconds before and after it.
 const NEARBY_SECONDS: u32 = 5;
 
-/// The least share of failures that a release is assumed to have while too few of its requests are known.
+/// The least share of failures that a release is assumed to have while too few of its requests are
+/// known.
 const ASSUMED_ERROR_SHARE: f64 = 0.04;
 
-/// The events that short bursts explain. Takes the count of each second, sorted by the second in either direction.
+/// The events that short bursts explain. Takes the count of each second, sorted by the second in
+/// either direction.
 ///
-/// A second far above the level around it is cut down to that level. Then the worst seconds that remain are cut down to the next
-/// worst, so events in fewer than four different seconds never count.
+/// A second far above the level around it is cut down to that level. Then the worst seconds that
+/// remain are cut down to the next worst, so events in fewer than four different seconds never
+/// count.
 pub(crate) fn bursts(counts: impl Iterator<Item = (u32, u64)>) -> u64 {
     let counts: Vec<(u32, u64)> = counts.filter(|(_, count)| *count > 0).collect();
     let flatten = |(at, &(second, count)): (usize, &(u32, u64))| {
@@ -25,12 +28,20 @@ pub(crate) fn bursts(counts: impl Iterator<Item = (u32, u64)>) -> u64 {
         }
         let reach = NEARBY_SECONDS as usize;
         let nearby = counts[at.saturating_sub(reach)..].iter().take(2 * reach + 1);
-        let level = level(nearby.filter(|(other, _)| other.abs_diff(second) <= NEARBY_SECONDS).map(|(_, count)| *count));
+        let level = level(
+            nearby
+                .filter(|(other, _)| other.abs_diff(second) <= NEARBY_SECONDS)
+                .map(|(_, count)| *count),
+        );
         if count > level.saturating_add(1).saturating_mul(2) { level } else { count }
     };
     let flattened: Vec<u64> = counts.iter().enumerate().map(flatten).collect();
     let level = level(flattened.iter().copied());
-    counts.iter().zip(flattened).map(|((_, count), flat)| count - flat.min(level)).fold(0, u64::saturating_add)
+    counts
+        .iter()
+        .zip(flattened)
+        .map(|((_, count), flat)| count - flat.min(level))
+        .fold(0, u64::saturating_add)
 }
 
 /// The highest count that more seconds reach than one burst can touch.
@@ -57,11 +68,15 @@ impl Rate {
         Self { events: events.min(requests) as f64, requests: requests as f64 }
     }
 
-    /// The errors of the old release. Too few requests are filled up with a pessimistic guess, so that a new release that plainly fails
-    /// its users still stands out.
+    /// The errors of the old release. Too few requests are filled up with a pessimistic guess, so
+    /// that a new release that plainly fails its users still stands out.
     pub(crate) fn of_old(old: &Totals) -> Self {
         let (seen, requests) = (Self::new(old.errors, old.requests), REQUESTS_MIN as f64);
-        if seen.requests >= requests { seen } else { Self { events: seen.share().max(ASSUMED_ERROR_SHARE) * requests, requests } }
+        if seen.requests >= requests {
+            seen
+        } else {
+            Self { events: seen.share().max(ASSUMED_ERROR_SHARE) * requests, requests }
+        }
     }
 
     pub(crate) fn share(self) -> f64 {
@@ -71,23 +86,35 @@ impl Rate {
     /// By how many standard deviations this rate exceeds `ratio` times the other one.
     pub(crate) fn excess_over(self, other: Self, ratio: f64) -> f64 {
         let expected = ratio * self.requests / (ratio * self.requests + other.requests);
-        Self { events: self.events, requests: self.events + other.events }.excess_over_share(expected)
+        Self { events: self.events, requests: self.events + other.events }
+            .excess_over_share(expected)
     }
 
-    /// By how many standard deviations this rate exceeds a known share, or 0. The likelihood ratio suits small counts too.
+    /// By how many standard deviations this rate exceeds a known share, or 0. The likelihood ratio
+    /// suits small counts too.
     pub(crate) fn excess_over_share(self, expected: f64) -> f64 {
         if self.share() <= expected {
             return 0.0;
         }
-        let term = |count: f64, share: f64| if count > 0.0 { count * log(count / (self.requests * share)) } else { 0.0 };
-        sqrt(2.0 * (term(self.events, expected) + term(self.requests - self.events, 1.0 - expected)).max(0.0))
+        let term = |count: f64, share: f64| {
+            if count > 0.0 { count * log(count / (self.requests * share)) } else { 0.0 }
+        };
+        sqrt(
+            2.0 * (term(self.events, expected) + term(self.requests - self.events, 1.0 - expected))
+                .max(0.0),
+        )
     }
 }
 
-/// The share of pairs in which the value from `first` is the greater one. A tie counts half. `second` must be sorted.
+/// The share of pairs in which the value from `first` is the greater one. A tie counts half.
+/// `second` must be sorted.
 pub(crate) fn share_of_greater_pairs(first: &[f64], second: &[f64]) -> f64 {
-    let halves = |value: &f64| second.partition_point(|other| other < value) + second.partition_point(|other| other <= value);
-    first.iter().map(|value| halves(value) as f64).sum::<f64>() / (2.0 * first.len() as f64 * second.len() as f64)
+    let halves = |value: &f64| {
+        second.partition_point(|other| other < value)
+            + second.partition_point(|other| other <= value)
+    };
+    first.iter().map(|value| halves(value) as f64).sum::<f64>()
+        / (2.0 * first.len() as f64 * second.len() as f64)
 }
 
 #[cfg(test)]

@@ -51,7 +51,12 @@ impl Totals {
     /// The counts, with the median and the 99th percentile of the latencies.
     pub fn figures(&self) -> Figures {
         let quantile = |share| self.latencies.quantile(share).map(|latency_us| latency_us as u64);
-        Figures { requests: self.requests, errors: self.errors.min(self.requests), p50_us: quantile(0.5), p99_us: quantile(0.99) }
+        Figures {
+            requests: self.requests,
+            errors: self.errors.min(self.requests),
+            p50_us: quantile(0.5),
+            p99_us: quantile(0.99),
+        }
     }
 }
 
@@ -61,7 +66,9 @@ mod tests {
 
     fn totals_of(milliseconds: impl Iterator<Item = u64>) -> Totals {
         let mut totals = Totals::default();
-        milliseconds.for_each(|ms| totals.record(Outcome { failed: ms % 10 == 0, latency_us: Some(ms * 1000) }));
+        milliseconds.for_each(|ms| {
+            totals.record(Outcome { failed: ms % 10 == 0, latency_us: Some(ms * 1000) })
+        });
         totals
     }
 
@@ -69,7 +76,10 @@ mod tests {
     fn figures_give_counts_and_quantiles() {
         let figures = totals_of((1..=1000).rev()).figures();
         assert_eq!((figures.requests, figures.errors), (1000, 100));
-        assert!(figures.p50_us.unwrap().abs_diff(500_000) < 25_000 && figures.p99_us.unwrap().abs_diff(990_000) < 50_000);
+        assert!(
+            figures.p50_us.unwrap().abs_diff(500_000) < 25_000
+                && figures.p99_us.unwrap().abs_diff(990_000) < 50_000
+        );
         assert_eq!(Totals::default().figures(), Figures::default());
     }
 

@@ -1,6 +1,8 @@
-//! The wide rule, for a release that has all the traffic: compares it with the old release's last minutes.
+//! The wide rule, for a release that has all the traffic: compares it with the old release's last
+//! minutes.
 //!
-//! Load changes over time and the rule is applied every second, so its limits are twice as wide as those of the plain rule.
+//! Load changes over time and the rule is applied every second, so its limits are twice as wide as
+//! those of the plain rule.
 
 use crate::{
     bounded::Merge,
@@ -10,7 +12,8 @@ use crate::{
     statistics::{Rate, bursts},
 };
 
-/// Errors are counted over so many of the latest seconds. The short windows find a release that breaks late.
+/// Errors are counted over so many of the latest seconds. The short windows find a release that
+/// breaks late.
 const WINDOWS: [usize; 3] = [15, 60, usize::MAX];
 
 const ERRORS_MIN: f64 = 10.0;
@@ -35,7 +38,8 @@ pub(crate) fn has_more_errors(report: &Report, limits: Limits) -> bool {
         let window = |count: fn(Second) -> u64| report.each_second(count).take(length);
         let sum = |count| window(count).map(|(_, count)| count).fold(0, u64::saturating_add);
         let requests = sum(|second| second.requests);
-        let errors = sum(|second| second.errors).saturating_sub(bursts(window(|second| second.errors)));
+        let errors =
+            sum(|second| second.errors).saturating_sub(bursts(window(|second| second.errors)));
         is_far_above(Rate::new(errors, requests), old, limits)
     })
 }
@@ -61,5 +65,6 @@ pub(crate) fn is_slower(report: &Report, limits: Limits) -> bool {
         pooled.merge(second.new);
         (pooled.count >= STRETCH_REQUESTS).then(|| std::mem::take(&mut pooled))
     });
-    stretches.take(STRETCHES).filter(|stretch| stretch.latency_us() > slow_us).count() >= SLOW_STRETCHES
+    stretches.take(STRETCHES).filter(|stretch| stretch.latency_us() > slow_us).count()
+        >= SLOW_STRETCHES
 }

@@ -50,7 +50,8 @@ pub struct PointView {
     pub new: ArmView,
     /// Requests of the old release.
     pub old: ArmView,
-    /// Share of failed requests above which the new release counts as worse, in percent; null while the old one has no request.
+    /// Share of failed requests above which the new release counts as worse, in percent; null while
+    /// the old one has no request.
     pub error_limit: Option<f64>,
     /// The 99th percentile above which it counts as slower.
     pub p99_limit_ms: Option<f64>,
@@ -59,7 +60,8 @@ pub struct PointView {
 }
 
 impl RoundView {
-    /// The bake at `(wave, step)`, both from 0, which has led to `last`. `earlier` may include `last`.
+    /// The bake at `(wave, step)`, both from 0, which has led to `last`. `earlier` may include
+    /// `last`.
     pub fn new(
         rollout: &RolloutHead,
         (wave, step): (u32, u32),
@@ -84,13 +86,21 @@ impl RoundView {
 }
 
 impl PointView {
-    fn of(SeriesPoint { watched_ms, assessment }: &SeriesPoint, compared: &Compared, limits: Limits) -> Self {
+    fn of(
+        SeriesPoint { watched_ms, assessment }: &SeriesPoint,
+        compared: &Compared,
+        limits: Limits,
+    ) -> Self {
         let (new, old) = ArmView::both(assessment, compared);
         Self {
             watched_ms: *watched_ms,
-            error_limit: (old.requests > 0)
-                .then(|| 100.0 * limits.error_share_max(old.errors as f64 / old.requests as f64).min(1.0)),
-            p99_limit_ms: assessment.old.p99_us.map(|old_us| millis(limits.slow_us(old_us as f64) as u64)),
+            error_limit: (old.requests > 0).then(|| {
+                100.0 * limits.error_share_max(old.errors as f64 / old.requests as f64).min(1.0)
+            }),
+            p99_limit_ms: assessment
+                .old
+                .p99_us
+                .map(|old_us| millis(limits.slow_us(old_us as f64) as u64)),
             evidence: f64::from(assessment.evidence) / 10.0,
             new,
             old,

@@ -9,7 +9,8 @@ use super::egress::EgressView;
 use super::test_results::TestCountsView;
 use swell_model::{
     build::{
-        Attempt, AttemptEnd, Build, BuildFailure, BuildState, Cause, Phase, PhaseRecord, queue::wait_of, schedule::BuildWait,
+        Attempt, AttemptEnd, Build, BuildFailure, BuildState, Cause, Phase, PhaseRecord,
+        queue::wait_of, schedule::BuildWait,
     },
     units::Timestamp,
 };
@@ -27,7 +28,8 @@ pub struct BuildView {
     pub git_ref: String,
     /// Reason for the build.
     pub cause: BuildCause,
-    /// Sentence that says whether the artifact of an earlier build was reproduced, once a build with the cause `verify` has made its own.
+    /// Sentence that says whether the artifact of an earlier build was reproduced, once a build
+    /// with the cause `verify` has made its own.
     pub verification: Option<String>,
     /// State of the build.
     pub state: BuildState,
@@ -160,9 +162,11 @@ pub struct FailureView {
 }
 
 impl BuildView {
-    /// The build with its attempts. `queued` is its entry of [`swell_model::build::queue::QueueStatus::waits`].
+    /// The build with its attempts. `queued` is its entry of
+    /// [`swell_model::build::queue::QueueStatus::waits`].
     pub fn full(build: Build, queued: Option<BuildWait>) -> Self {
-        let attempts = build.attempts.iter().map(|attempt| AttemptView::of(&build, attempt)).collect();
+        let attempts =
+            build.attempts.iter().map(|attempt| AttemptView::of(&build, attempt)).collect();
         Self { attempts, ..Self::brief(&build, queued) }
     }
 
@@ -170,7 +174,8 @@ impl BuildView {
     pub fn brief(build: &Build, queued: Option<BuildWait>) -> Self {
         let wait = wait_of(build, queued);
         let last = build.attempts.last();
-        let failure = last.and_then(|attempt| failure(build, attempt)).map(|failure| failure.reason);
+        let failure =
+            last.and_then(|attempt| failure(build, attempt)).map(|failure| failure.reason);
         Self {
             id: build.id.to_string(),
             pipeline: build.pipeline.to_string(),
@@ -254,7 +259,9 @@ fn outcome(end: &AttemptEnd) -> AttemptOutcome {
 
 fn failure(build: &Build, attempt: &Attempt) -> Option<FailureView> {
     match attempt.end.as_ref()? {
-        AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => Some(FailureView::of(failure)),
+        AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => {
+            Some(FailureView::of(failure))
+        }
         AttemptEnd::Lost(reason) => Some(FailureView {
             phase: None,
             reason: super::reason::loss(reason, &format!("runner {}", attempt.runner)),

@@ -45,16 +45,21 @@ pub fn wait(wait: &BuildWait) -> String {
     }
 }
 
-/// Says whether a build reproduced the artifact of an earlier one. None for other builds, and before it has an artifact.
+/// Says whether a build reproduced the artifact of an earlier one. None for other builds, and
+/// before it has an artifact.
 pub fn verification(build: &Build) -> Option<String> {
-    let (first, artifact, runner) = (build.verification()?, build.artifact?, &build.attempts.last()?.runner);
+    let (first, artifact, runner) =
+        (build.verification()?, build.artifact?, &build.attempts.last()?.runner);
     let place = match &first.runner {
         Some(same) if same == runner => "on the same runner (no other could build it)".to_owned(),
         Some(other) => format!("on runner {other}"),
         None => "elsewhere".to_owned(),
     };
     if artifact == first.artifact {
-        return Some(format!("reproducible: runner {runner} made {artifact}, as {} did {place}", first.build));
+        return Some(format!(
+            "reproducible: runner {runner} made {artifact}, as {} did {place}",
+            first.build
+        ));
     }
     Some(format!(
         "not reproducible: runner {runner} made {artifact}, but {} made {} {place}; look in $OUT for times (use SOURCE_DATE_EPOCH), \
@@ -63,16 +68,23 @@ pub fn verification(build: &Build) -> Option<String> {
     ))
 }
 
-/// What to do about the loss of `attempt`. Empty where the build ended for another reason before a further attempt.
+/// What to do about the loss of `attempt`. Empty where the build ended for another reason before a
+/// further attempt.
 pub fn loss_hint(build: &Build, attempt: &Attempt, reason: &LossReason) -> String {
     let is_final = build.state.is_end() && attempt.number as usize == build.attempts.len();
     match reason {
         _ if is_final && build.state == BuildState::Exhausted => {
-            format!("no attempt is left; see why they were lost with `swell status {0}`, then `swell retry {0}`", build.id)
+            format!(
+                "no attempt is left; see why they were lost with `swell status {0}`, then `swell retry {0}`",
+                build.id
+            )
         }
         _ if is_final => String::new(),
-        LossReason::NeedsMore(_) => "none: the build is queued again with what it asks for".to_owned(),
-        _ => "none: the infrastructure failed; the build is retried up to its limit of attempts".to_owned(),
+        LossReason::NeedsMore(_) => {
+            "none: the build is queued again with what it asks for".to_owned()
+        }
+        _ => "none: the infrastructure failed; the build is retried up to its limit of attempts"
+            .to_owned(),
     }
 }
 
@@ -80,12 +92,23 @@ pub fn loss_hint(build: &Build, attempt: &Attempt, reason: &LossReason) -> Strin
 fn too_large(asked: Resources, largest: Resources) -> String {
     let cpus = |resources: Resources| f64::from(resources.cpu_millis) / 1000.0;
     if asked.cpu_millis > largest.cpu_millis {
-        return format!("it asks for {} CPUs, and the most that one has is {}", cpus(asked), cpus(largest));
+        return format!(
+            "it asks for {} CPUs, and the most that one has is {}",
+            cpus(asked),
+            cpus(largest)
+        );
     }
     if asked.memory > largest.memory {
-        return format!("it asks for {} of memory, and the most that one has is {}", asked.memory, largest.memory);
+        return format!(
+            "it asks for {} of memory, and the most that one has is {}",
+            asked.memory, largest.memory
+        );
     }
-    format!("it asks for {} CPUs and {} of memory, and no runner has both", cpus(asked), asked.memory)
+    format!(
+        "it asks for {} CPUs and {} of memory, and no runner has both",
+        cpus(asked),
+        asked.memory
+    )
 }
 
 #[cfg(test)]
@@ -101,9 +124,13 @@ mod tests {
     #[test]
     fn too_large_build_names_the_resource_that_no_runner_has() {
         let said = |asked, largest| wait(&BuildWait::TooLarge { asked, largest });
-        assert!(said(resources(2500, 1), resources(2000, 4)).contains("asks for 2.5 CPUs, and the most that one has is 2"));
         assert!(
-            said(resources(1000, 8), resources(2000, 4)).contains("asks for 8GiB of memory, and the most that one has is 4GiB")
+            said(resources(2500, 1), resources(2000, 4))
+                .contains("asks for 2.5 CPUs, and the most that one has is 2")
+        );
+        assert!(
+            said(resources(1000, 8), resources(2000, 4))
+                .contains("asks for 8GiB of memory, and the most that one has is 4GiB")
         );
         assert!(said(resources(2000, 4), resources(2000, 4)).contains("no runner has both"));
     }
@@ -111,7 +138,9 @@ mod tests {
     #[test]
     fn waiting_build_names_what_holds_it() {
         let runner = "r1".parse().unwrap();
-        assert!(wait(&BuildWait::Concurrency { running: 2 }).contains("2 of its builds are running"));
+        assert!(
+            wait(&BuildWait::Concurrency { running: 2 }).contains("2 of its builds are running")
+        );
         assert!(wait(&BuildWait::Busy { ahead: 3 }).contains("3 builds come before it"));
         assert!(!wait(&BuildWait::Busy { ahead: 0 }).contains("before it"));
         assert_eq!(wait(&BuildWait::Assignment { runner }), "its turn on runner r1");

@@ -82,8 +82,8 @@ pub struct AuthorityView {
     pub certificate: String,
     /// Time of its creation.
     pub created_at: u64,
-    /// Only in the answer to a rotation: the names of the servers that did not confirm it, by id. They may still take entries from whoever
-    /// has the former CA's key.
+    /// Only in the answer to a rotation: the names of the servers that did not confirm it, by id.
+    /// They may still take entries from whoever has the former CA's key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed_servers: Option<BTreeMap<u64, String>>,
 }
@@ -115,7 +115,8 @@ pub struct ChainView {
     pub events: usize,
     /// Last event of the part, and `after` of the next one.
     pub up_to: String,
-    /// Hash from which the part continues. It must be `head` of the part before, or zeros at the beginning.
+    /// Hash from which the part continues. It must be `head` of the part before, or zeros at the
+    /// beginning.
     pub previous: String,
     /// Hash after the last event. Null if the chain is broken.
     pub head: Option<String>,

@@ -1,4 +1,5 @@
-//! The API's views of how artifacts reach targets. The figures come from the agents' reports, which servers keep in memory.
+//! The API's views of how artifacts reach targets. The figures come from the agents' reports, which
+//! servers keep in memory.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -18,7 +19,8 @@ use swell_model::{
 /// How far the artifact of a rollout has spread.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SpreadView {
-    /// The figures below, in a sentence. Null if no agent has reported any, or if the servers have restarted since.
+    /// The figures below, in a sentence. Null if no agent has reported any, or if the servers have
+    /// restarted since.
     pub summary: Option<String>,
     /// Number of targets in the rollout's plan.
     pub targets: u64,
@@ -56,15 +58,25 @@ pub struct PeerWarningView {
 
 impl SpreadView {
     /// The view of `rollout`, whose agents reported `spread`.
-    pub fn of<T: ReadTables>(tables: &T, rollout: &Rollout, spread: Option<Spread>) -> Result<Self, TablesError> {
-        let (is_known, spread, planned) = (spread.is_some(), spread.unwrap_or_default(), rollout.plan.targets());
-        // A target that runs the release has its artifact, even if its report went to a server that has restarted since.
-        let (targets, complete) = (planned.len(), planned.intersection_len(&(&spread.complete | &rollout.sets.healthy)));
+    pub fn of<T: ReadTables>(
+        tables: &T,
+        rollout: &Rollout,
+        spread: Option<Spread>,
+    ) -> Result<Self, TablesError> {
+        let (is_known, spread, planned) =
+            (spread.is_some(), spread.unwrap_or_default(), rollout.plan.targets());
+        // A target that runs the release has its artifact, even if its report went to a server that
+        // has restarted since.
+        let (targets, complete) =
+            (planned.len(), planned.intersection_len(&(&spread.complete | &rollout.sets.healthy)));
         let FetchedBytes { servers, caches, peers } = spread.bytes;
+        let sources = [(servers, "the servers"), (caches, "caches"), (peers, "peers")]
+            .into_iter()
+            .filter(|(bytes, _)| *bytes > 0);
+        let sources: Vec<String> =
+            sources.map(|(bytes, source)| format!("{} from {source}", ByteSize(bytes))).collect();
         let sources =
-            [(servers, "the servers"), (caches, "caches"), (peers, "peers")].into_iter().filter(|(bytes, _)| *bytes > 0);
-        let sources: Vec<String> = sources.map(|(bytes, source)| format!("{} from {source}", ByteSize(bytes))).collect();
-        let sources = if sources.is_empty() { "nothing was fetched".to_owned() } else { sources.join(", ") };
+            if sources.is_empty() { "nothing was fetched".to_owned() } else { sources.join(", ") };
         Ok(Self {
             summary: is_known.then(|| format!("on {complete} of {targets} targets; {sources}")),
             targets,
@@ -95,6 +107,10 @@ impl PeerPortsView {
                 hint: format!("check the memory of {peer}, and revoke its token if somebody may have broken into it"),
             });
         }
-        Ok(Self { open: spread.reached.len(), blocked: TargetSet::of(tables, &blocked, NAMED_MAX)?, warnings })
+        Ok(Self {
+            open: spread.reached.len(),
+            blocked: TargetSet::of(tables, &blocked, NAMED_MAX)?,
+            warnings,
+        })
     }
 }

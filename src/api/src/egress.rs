@@ -43,6 +43,10 @@ impl EgressView {
             sent_bytes: entry.sent_bytes,
             received_bytes: entry.received_bytes,
         };
-        Self { entries: ledger.entries.iter().map(view).collect(), omitted: ledger.omitted, incomplete: ledger.is_incomplete }
+        Self {
+            entries: ledger.entries.iter().map(view).collect(),
+            omitted: ledger.omitted,
+            incomplete: ledger.is_incomplete,
+        }
     }
 }

@@ -28,7 +28,8 @@ pub struct EventView {
     pub kind: String,
     /// The event in a sentence, without its reason.
     pub summary: String,
-    /// Name of the pipeline that it is about. Missing for some routine steps of builds and rollouts.
+    /// Name of the pipeline that it is about. Missing for some routine steps of builds and
+    /// rollouts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pipeline: Option<String>,
     /// State before the event, if it changed.
@@ -57,7 +58,12 @@ impl From<Event> for EventView {
             seq: event.seq.to_string(),
             at: event.at.0,
             by: event.principal.to_string(),
-            token_id: event.principal.origin.as_ref().and_then(|origin| origin.token).map(|token| token.to_string()),
+            token_id: event
+                .principal
+                .origin
+                .as_ref()
+                .and_then(|origin| origin.token)
+                .map(|token| token.to_string()),
             address: event.principal.origin.as_ref().map(|origin| origin.address.to_string()),
             subject: event.subject.to_string(),
             kind: event.kind.to_string(),

@@ -1,4 +1,5 @@
-//! The evidence of a verdict as numbers and names, for programs. [`crate::reason::evidence`] makes the sentence.
+//! The evidence of a verdict as numbers and names, for programs. [`crate::reason::evidence`] makes
+//! the sentence.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,7 +11,8 @@ use swell_model::rollout::{Evidence, QueryResult};
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum EvidenceView {
-    /// The targets of the wave became healthy. Those in `down_before` were down already, and those `left_out` follow later.
+    /// The targets of the wave became healthy. Those in `down_before` were down already, and those
+    /// `left_out` follow later.
     Converged { healthy: u64, failed: u64, down_before: u64, left_out: u64 },
     /// The changed targets were watched for the bake time.
     Baked { healthy: u64, changed: u64, duration_ms: u64 },
@@ -30,7 +32,8 @@ pub enum EvidenceView {
     GatewaysSilent { names: Vec<String>, count: u64 },
     /// An HTTP gate sent requests of its own.
     Http { path: String, requests: u64, failed_requests: u64 },
-    /// A Prometheus gate ran its query. `value` is that of the new release, and null if there was no number.
+    /// A Prometheus gate ran its query. `value` is that of the new release, and null if there was
+    /// no number.
     Query { query: String, value: Option<String>, old_value: Option<String> },
 }
 
@@ -41,23 +44,38 @@ impl EvidenceView {
             Evidence::Converged { healthy, failed, down_before, left_out } => {
                 Self::Converged { healthy, failed, down_before, left_out }
             }
-            Evidence::Baked { healthy, changed, duration } => Self::Baked { healthy, changed, duration_ms: duration.0 },
+            Evidence::Baked { healthy, changed, duration } => {
+                Self::Baked { healthy, changed, duration_ms: duration.0 }
+            }
             Evidence::TooManyFailures { failed, .. } | Evidence::NoneHealthy { failed, .. } => {
                 Self::TargetsFailed { failed: failed.into() }
             }
             Evidence::UnavailabilityExhausted { unchanged, unavailable } => {
-                Self::TargetsUnavailable { unchanged: unchanged.into(), unavailable: unavailable.into() }
+                Self::TargetsUnavailable {
+                    unchanged: unchanged.into(),
+                    unavailable: unavailable.into(),
+                }
             }
-            Evidence::Task { run, name, .. } => Self::Task { run: run.map(|run| run.to_string()), name },
+            Evidence::Task { run, name, .. } => {
+                Self::Task { run: run.map(|run| run.to_string()), name }
+            }
             Evidence::Promoted { by, .. } => Self::Promoted { by: by.to_string() },
-            Evidence::Traffic(traffic) => Self::Traffic { watched_ms: traffic.watched.0, shadow: traffic.is_shadow },
-            Evidence::Fuse(fuse) => Self::Fuse { gateway: fuse.gateway, service: fuse.service.to_string() },
+            Evidence::Traffic(traffic) => {
+                Self::Traffic { watched_ms: traffic.watched.0, shadow: traffic.is_shadow }
+            }
+            Evidence::Fuse(fuse) => {
+                Self::Fuse { gateway: fuse.gateway, service: fuse.service.to_string() }
+            }
             Evidence::GatewaysSilent { names, count } => Self::GatewaysSilent { names, count },
-            Evidence::Http { path, requests, failed, .. } => Self::Http { path, requests, failed_requests: failed },
+            Evidence::Http { path, requests, failed, .. } => {
+                Self::Http { path, requests, failed_requests: failed }
+            }
             Evidence::Query { query, result } => {
                 let (value, old_value) = match result {
                     QueryResult::Value { value, .. } => (Some(value), None),
-                    QueryResult::Compared { new_mean, old_mean, .. } => (Some(new_mean), Some(old_mean)),
+                    QueryResult::Compared { new_mean, old_mean, .. } => {
+                        (Some(new_mean), Some(old_mean))
+                    }
                     QueryResult::Unanswered(_) => (None, None),
                 };
                 Self::Query { query, value, old_value }

@@ -37,7 +37,8 @@ pub struct EnvironmentView {
     pub name: String,
     /// Labels that its targets have.
     pub selector: BTreeMap<String, String>,
-    /// Targets with these labels; with names only where the environment is created or asked for by its name.
+    /// Targets with these labels; with names only where the environment is created or asked for by
+    /// its name.
     pub members: TargetSet,
     /// The freeze, if deploys are forbidden.
     pub frozen: Option<FreezeView>,
@@ -70,7 +71,11 @@ pub struct FreezeView {
 
 impl EnvironmentView {
     /// The environment with the names of at most `named_max` targets.
-    pub fn new<T: ReadTables>(tables: &T, environment: Environment, named_max: usize) -> Result<Self, TablesError> {
+    pub fn new<T: ReadTables>(
+        tables: &T,
+        environment: Environment,
+        named_max: usize,
+    ) -> Result<Self, TablesError> {
         let members = match environment.target_count.min(named_max as u64) {
             0 => TargetSet { count: environment.target_count, names: Vec::new() },
             _ => TargetSet::of(tables, &members(tables, &environment.name)?, named_max)?,
@@ -81,7 +86,11 @@ impl EnvironmentView {
             protection: ProtectionView::of(environment.policy.protection),
             freeze_windows: environment.policy.freeze_windows.into_iter().map(Into::into).collect(),
             selector: environment.selector,
-            frozen: environment.frozen.map(|f| FreezeView { why: f.why, by: f.by.to_string(), at: f.at.0 }),
+            frozen: environment.frozen.map(|f| FreezeView {
+                why: f.why,
+                by: f.by.to_string(),
+                at: f.at.0,
+            }),
             min_bake_ms: environment.policy.min_bake.map(|bake| bake.0),
             max_first_wave: environment.policy.max_first_wave.map(|most| most.to_string()),
             pause_inconclusive: environment.policy.pause_inconclusive,
@@ -104,7 +113,8 @@ pub struct DeploymentView {
     pub health: HealthView,
     /// Users' requests of the last minute; null if the gateways have reported none.
     pub traffic: Option<RecentTrafficView>,
-    /// Division of the traffic during a rollout and after it; null while one release has all of it and no other is kept.
+    /// Division of the traffic during a rollout and after it; null while one release has all of it
+    /// and no other is kept.
     pub split: Option<SplitView>,
     /// The restart that is under way, or else the last one.
     pub restart: Option<RestartView>,
@@ -150,9 +160,16 @@ pub struct QuarantinedView {
 
 impl DeploymentView {
     /// The deployments with their health.
-    pub fn all<T: ReadTables>(tables: &T, deployments: Vec<Deployment>, recent: &RecentTotals) -> Result<Vec<Self>, TablesError> {
+    pub fn all<T: ReadTables>(
+        tables: &T,
+        deployments: Vec<Deployment>,
+        recent: &RecentTotals,
+    ) -> Result<Vec<Self>, TablesError> {
         let connected = connected(tables)?;
-        deployments.into_iter().map(|deployment| Self::new(tables, deployment, &connected, recent)).collect()
+        deployments
+            .into_iter()
+            .map(|deployment| Self::new(tables, deployment, &connected, recent))
+            .collect()
     }
 
     /// One deployment. `connected` has all targets whose agents are connected.
@@ -178,7 +195,11 @@ impl DeploymentView {
             health: HealthView::of(tables, &deployment, connected)?,
             traffic: RecentTrafficView::of(&deployment, recent),
             split: SplitView::present(&deployment),
-            restart: deployment.restart.as_ref().map(|restart| RestartView::of(tables, restart)).transpose()?,
+            restart: deployment
+                .restart
+                .as_ref()
+                .map(|restart| RestartView::of(tables, restart))
+                .transpose()?,
             hold: deployment.hold.as_ref().map(Into::into),
             former: default_goal(tables, &deployment)?.map(|release| release.to_string()),
             environment: deployment.environment.to_string(),
@@ -255,7 +276,8 @@ pub struct InstanceView {
     pub release: String,
     /// Ports by name.
     pub ports: BTreeMap<String, u16>,
-    /// `starting`, `serving`, `unhealthy`, `draining`, or `warm` while it is kept beside a newer release.
+    /// `starting`, `serving`, `unhealthy`, `draining`, or `warm` while it is kept beside a newer
+    /// release.
     pub state: InstanceState,
     /// Number of restarts.
     pub restarts: u32,
@@ -271,7 +293,10 @@ impl ChunkRecords {
     /// Reads the records of the chunk that covers `target`.
     pub fn of<T: ReadTables>(tables: &T, target: u32) -> Result<Self, TablesError> {
         let chunk = key(chunk_of(target));
-        Ok(Self { lost: tables.get(&chunk)?, observed: tables.scan(&Scan::prefix(chunk), SCAN_RECORDS_MAX)? })
+        Ok(Self {
+            lost: tables.get(&chunk)?,
+            observed: tables.scan(&Scan::prefix(chunk), SCAN_RECORDS_MAX)?,
+        })
     }
 }
 
@@ -280,7 +305,8 @@ impl TargetView {
     pub fn brief(target: Target, connected: &RoaringBitmap, chunk: &ChunkRecords) -> Self {
         let lost_at = chunk.lost.as_ref().and_then(|lost| lost.since.get(&target.index));
         let state = TargetState::of(target.index, connected, chunk.lost.as_ref());
-        let running = |observed| RunningView::of(observed, target.index, state == TargetState::Connected);
+        let running =
+            |observed| RunningView::of(observed, target.index, state == TargetState::Connected);
         Self {
             lost_at: lost_at.map(|at| at.0),
             running: chunk.observed.iter().filter_map(running).collect(),
@@ -307,7 +333,11 @@ impl From<Observation> for ObservationView {
         let instances = report.instances.into_iter().map(|instance| InstanceView {
             service: instance.service.to_string(),
             release: instance.release.to_string(),
-            ports: instance.ports.into_iter().map(|(name, port)| (name.to_string(), port)).collect(),
+            ports: instance
+                .ports
+                .into_iter()
+                .map(|(name, port)| (name.to_string(), port))
+                .collect(),
             state: instance.state,
             restarts: instance.restarts,
         });
@@ -328,7 +358,8 @@ impl From<Observation> for ObservationView {
 pub struct RunnerView {
     /// Name of the runner.
     pub name: String,
-    /// `ready`, `unavailable` while it is not connected or accepts no work, `draining` or `drained`.
+    /// `ready`, `unavailable` while it is not connected or accepts no work, `draining` or
+    /// `drained`.
     pub state: RunnerState,
     /// Labels by which pipelines select it.
     pub labels: BTreeMap<String, String>,
@@ -382,7 +413,9 @@ impl GatewayView {
     pub fn new(connected: bool, gateway: RegisteredGateway) -> Self {
         let mut names: Vec<String> = match &gateway.serves {
             ServedServices::All => vec!["all environments".to_owned()],
-            ServedServices::Environments(environments) => environments.iter().map(ToString::to_string).collect(),
+            ServedServices::Environments(environments) => {
+                environments.iter().map(ToString::to_string).collect()
+            }
             ServedServices::Only(services) => services.iter().map(ToString::to_string).collect(),
         };
         let more = names.drain(names.len().min(SERVED_NAMED_MAX)..).count();

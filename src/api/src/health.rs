@@ -16,11 +16,15 @@ use swell_model::{
     },
     health::{DeploymentHealth, FailingRequests, HealthState, TargetHealth},
     ids::PipelineName,
-    rollout::{Deployment, Restart, RestartState, RolloutHead, RolloutState, SAMPLE_NAMES_MAX, TargetSample, deployment_key},
+    rollout::{
+        Deployment, Restart, RestartState, RolloutHead, RolloutState, SAMPLE_NAMES_MAX,
+        TargetSample, deployment_key,
+    },
     tables::{ReadTables, TablesError},
 };
 
-/// Present health of a pipeline in an environment. A target counts in one of `healthy`, `starting`, `unhealthy`, `unreachable`.
+/// Present health of a pipeline in an environment. A target counts in one of `healthy`, `starting`,
+/// `unhealthy`, `unreachable`.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HealthView {
     /// The figures below, in a word.
@@ -29,7 +33,8 @@ pub struct HealthView {
     pub summary: String,
     /// What to do while it fails its users' requests.
     pub hint: Option<String>,
-    /// Whether the release itself looks broken, so that a rollback may help. False if targets are only unreachable.
+    /// Whether the release itself looks broken, so that a rollback may help. False if targets are
+    /// only unreachable.
     pub blames_release: bool,
     /// Number of targets that should run the pipeline.
     pub total: u64,
@@ -62,7 +67,11 @@ pub struct VersionView {
 
 impl HealthView {
     /// The health of `deployment`. `connected` has all targets whose agents are connected.
-    pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment, connected: &RoaringBitmap) -> Result<Self, TablesError> {
+    pub fn of<T: ReadTables>(
+        tables: &T,
+        deployment: &Deployment,
+        connected: &RoaringBitmap,
+    ) -> Result<Self, TablesError> {
         let health = DeploymentHealth::of(tables, deployment, connected)?;
         let (healthy, total) = (health.count(TargetHealth::Healthy), health.total());
         let mut summary = format!("{healthy} of {total} targets healthy");
@@ -73,17 +82,28 @@ impl HealthView {
             }
             Ok::<_, TablesError>(TargetSet::from(sample))
         };
-        let (unhealthy, unreachable) = (named(TargetHealth::Unhealthy)?, named(TargetHealth::Unreachable)?);
+        let (unhealthy, unreachable) =
+            (named(TargetHealth::Unhealthy)?, named(TargetHealth::Unreachable)?);
         let starting = named(TargetHealth::Starting)?;
         if health.restarts > 0 {
-            summary += &format!("; {} restart{}", health.restarts, if health.restarts == 1 { "" } else { "s" });
+            summary += &format!(
+                "; {} restart{}",
+                health.restarts,
+                if health.restarts == 1 { "" } else { "s" }
+            );
         }
         if let Some(FailingRequests { requests, errors }) = health.failing {
-            summary += &format!("; it fails its users, beginning with {} in one minute", judgment::failed_of(errors, requests));
+            summary += &format!(
+                "; it fails its users, beginning with {} in one minute",
+                judgment::failed_of(errors, requests)
+            );
         }
         let Deployment { pipeline, environment, .. } = deployment;
-        let hint =
-            health.failing.map(|_| format!("if the release is at fault, run `swell rollback {pipeline} --env {environment}`"));
+        let hint = health.failing.map(|_| {
+            format!(
+                "if the release is at fault, run `swell rollback {pipeline} --env {environment}`"
+            )
+        });
         let versions = health.releases.iter().rev().map(|(release, of)| VersionView {
             release: release.to_string(),
             targets: of.targets,
@@ -101,18 +121,28 @@ impl HealthView {
             unreachable,
             restarts: health.restarts,
             versions: versions.collect(),
-            failure: first_failure(tables, &deployment.pipeline, &health.targets(TargetHealth::Unhealthy))?,
+            failure: first_failure(
+                tables,
+                &deployment.pipeline,
+                &health.targets(TargetHealth::Unhealthy),
+            )?,
         })
     }
 
-    /// The health of what `rollout` deployed. None where it did not, or another release has followed or is about to.
-    pub fn after<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Option<Self>, TablesError> {
+    /// The health of what `rollout` deployed. None where it did not, or another release has
+    /// followed or is about to.
+    pub fn after<T: ReadTables>(
+        tables: &T,
+        rollout: &RolloutHead,
+    ) -> Result<Option<Self>, TablesError> {
         if rollout.state != RolloutState::Deployed {
             return Ok(None);
         }
-        let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
-        let present =
-            deployment.filter(|deployment| deployment.stable.as_ref() == Some(&rollout.release) && deployment.rollout.is_none());
+        let deployment: Option<Deployment> =
+            tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+        let present = deployment.filter(|deployment| {
+            deployment.stable.as_ref() == Some(&rollout.release) && deployment.rollout.is_none()
+        });
         present.map(|deployment| Self::of(tables, &deployment, &connected(tables)?)).transpose()
     }
 }
@@ -123,9 +153,17 @@ fn first_failure<T: ReadTables>(
     targets: &RoaringBitmap,
 ) -> Result<Option<FailedTargetView>, TablesError> {
     let Some(target) = targets.min() else { return Ok(None) };
-    let Some(Observation { report, at, .. }) = tables.get(&observation_key(pipeline, target))? else { return Ok(None) };
+    let Some(Observation { report, at, .. }) = tables.get(&observation_key(pipeline, target))?
+    else {
+        return Ok(None);
+    };
     let target = name_of(tables, target)?;
-    Ok(report.failure.map(|failure| FailedTargetView { target, reverting: false, at: at.0, failure: failure.into() }))
+    Ok(report.failure.map(|failure| FailedTargetView {
+        target,
+        reverting: false,
+        at: at.0,
+        failure: failure.into(),
+    }))
 }
 
 /// A release on a target.
@@ -177,11 +215,17 @@ impl RestartView {
         let &Restart { number, state, total, restarted, .. } = restart;
         let batch = reason::targets(&TargetSample::of(tables, &restart.batch)?);
         let rest = match state {
-            RestartState::Restarting if batch.is_empty() => "; waiting for a target that can restart".to_owned(),
+            RestartState::Restarting if batch.is_empty() => {
+                "; waiting for a target that can restart".to_owned()
+            }
             RestartState::Restarting => format!("; restarting {batch}"),
             RestartState::Superseded => "; a rollout took its place".to_owned(),
-            RestartState::Failed if !batch.is_empty() => format!("; {batch} did not become healthy"),
-            RestartState::Failed | RestartState::Restarted if restarted < total => format!("; {} not reached", total - restarted),
+            RestartState::Failed if !batch.is_empty() => {
+                format!("; {batch} did not become healthy")
+            }
+            RestartState::Failed | RestartState::Restarted if restarted < total => {
+                format!("; {} not reached", total - restarted)
+            }
             RestartState::Failed | RestartState::Restarted => String::new(),
         };
         Ok(Self {

@@ -1,4 +1,5 @@
-//! Sentences about how a release was judged: by its users' requests, and by the gates of its pipeline file. Pure: reads no state.
+//! Sentences about how a release was judged: by its users' requests, and by the gates of its
+//! pipeline file. Pure: reads no state.
 
 use swell_analysis::{Assessment, Figures, Finding, REQUESTS_MIN, Symptom};
 use swell_model::{
@@ -6,7 +7,10 @@ use swell_model::{
     ids::ReleaseId,
     interfaces::QueryError,
     pipeline_file::{Compare, Judge, Thousandths},
-    rollout::{Evidence, Gate, QueryResult, Rollout, RolloutHead, Settings, TrafficEvidence, Unsplit, Verdict, VerdictRecord},
+    rollout::{
+        Evidence, Gate, QueryResult, Rollout, RolloutHead, Settings, TrafficEvidence, Unsplit,
+        Verdict, VerdictRecord,
+    },
     routing::traffic::BlownFuse,
     units::{BasisPoints, Millis},
 };
@@ -22,7 +26,11 @@ pub struct Compared<'a> {
 
 impl Default for Compared<'_> {
     fn default() -> Self {
-        Self { new: "the new release".to_owned(), old: "the old release".to_owned(), settings: None }
+        Self {
+            new: "the new release".to_owned(),
+            old: "the old release".to_owned(),
+            settings: None,
+        }
     }
 }
 
@@ -67,7 +75,11 @@ fn requests(count: u64) -> String {
 }
 
 fn share_of(errors: u64, all: u64) -> String {
-    if errors == 0 { String::new() } else { format!(" ({})", percent(errors as f64 / all.max(1) as f64)) }
+    if errors == 0 {
+        String::new()
+    } else {
+        format!(" ({})", percent(errors as f64 / all.max(1) as f64))
+    }
 }
 
 /// `11 of 23 requests (48%)`.
@@ -87,19 +99,36 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
         old.requests,
         share_of(old.errors, old.requests)
     );
-    let times = |figures: Figures| format!("a median of {} (p99 {})", latency(figures.p50_us), latency(figures.p99_us));
+    let times = |figures: Figures| {
+        format!("a median of {} (p99 {})", latency(figures.p50_us), latency(figures.p99_us))
+    };
     let mut text = match finding {
         Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => {
-            format!("{new_name} is slower: it answered in {}, and {old_name} in {}{when}", times(new), times(old))
+            format!(
+                "{new_name} is slower: it answered in {}, and {old_name} in {}{when}",
+                times(new),
+                times(old)
+            )
         }
         Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => errors,
         Finding::Leaning | Finding::Fine if new.p99_us.and(old.p99_us).is_some() => {
-            format!("{errors}; their p99 latencies were {} and {}", latency(new.p99_us), latency(old.p99_us))
+            format!(
+                "{errors}; their p99 latencies were {} and {}",
+                latency(new.p99_us),
+                latency(old.p99_us)
+            )
         }
         Finding::Leaning | Finding::Fine => errors,
         Finding::TooFewRequests => {
-            let (count, name) = if new.requests < REQUESTS_MIN { (new.requests, new_name) } else { (old.requests, old_name) };
-            format!("not judged: {} reached {name}, and the judge needs {REQUESTS_MIN} for each release", requests(count))
+            let (count, name) = if new.requests < REQUESTS_MIN {
+                (new.requests, new_name)
+            } else {
+                (old.requests, old_name)
+            };
+            format!(
+                "not judged: {} reached {name}, and the judge needs {REQUESTS_MIN} for each release",
+                requests(count)
+            )
         }
     };
     if let Some(region) = &evidence.region {
@@ -107,37 +136,63 @@ pub fn traffic(evidence: &TrafficEvidence, compared: &Compared) -> String {
     }
     if evidence.is_shadow && matches!(finding, Finding::Worse(_) | Finding::Suspect(_)) {
         let is_decisive = matches!(finding, Finding::Worse(_))
-            || compared.settings.is_some_and(|settings| settings.analysis.judge == Judge::Threshold);
-        let rolls_back = is_decisive && !compared.settings.is_some_and(|settings| settings.irreversible);
-        text += &format!("; without shadow mode, the rollout would have {}", if rolls_back { "rolled back" } else { "paused" });
+            || compared
+                .settings
+                .is_some_and(|settings| settings.analysis.judge == Judge::Threshold);
+        let rolls_back =
+            is_decisive && !compared.settings.is_some_and(|settings| settings.irreversible);
+        text += &format!(
+            "; without shadow mode, the rollout would have {}",
+            if rolls_back { "rolled back" } else { "paused" }
+        );
     }
     text
 }
 
 /// Why a gateway took all traffic from the new release.
-pub fn fuse(BlownFuse { gateway, service }: &BlownFuse, Compared { new, old, .. }: &Compared) -> String {
-    format!("service {service} of {new} failed many requests in a row, so gateway {gateway} sent all users back to {old}")
+pub fn fuse(
+    BlownFuse { gateway, service }: &BlownFuse,
+    Compared { new, old, .. }: &Compared,
+) -> String {
+    format!(
+        "service {service} of {new} failed many requests in a row, so gateway {gateway} sent all users back to {old}"
+    )
 }
 
 /// Names the gateways that send no measurements. `names` are the first of `count`.
 pub fn silent_gateways(names: &[String], count: u64) -> String {
     let more = count.saturating_sub(names.len() as u64);
-    let named = names.join(", ") + &if more > 0 { format!(" and {more} more") } else { String::new() };
-    if count == 1 { format!("gateway {named} sends no measurements") } else { format!("gateways {named} send no measurements") }
+    let named =
+        names.join(", ") + &if more > 0 { format!(" and {more} more") } else { String::new() };
+    if count == 1 {
+        format!("gateway {named} sends no measurements")
+    } else {
+        format!("gateways {named} send no measurements")
+    }
 }
 
-/// The result of an HTTP gate: `failed` of `all` requests failed, and the share `success` had to succeed.
-pub fn http(path: &str, (failed, all): (u64, u64), success: BasisPoints, last_failure: Option<&str>, new: &str) -> String {
+/// The result of an HTTP gate: `failed` of `all` requests failed, and the share `success` had to
+/// succeed.
+pub fn http(
+    path: &str,
+    (failed, all): (u64, u64),
+    success: BasisPoints,
+    last_failure: Option<&str>,
+    new: &str,
+) -> String {
     if all == 0 {
         return format!("no instance of {new} could be asked for {path}");
     }
-    let last = last_failure.map(|failure| format!("; the last failure was: {failure}")).unwrap_or_default();
+    let last = last_failure
+        .map(|failure| format!("; the last failure was: {failure}"))
+        .unwrap_or_default();
     format!("{new} failed {} for {path}, and {success} must succeed{last}", failed_of(failed, all))
 }
 
 /// `above 1 and below 1000`.
 pub fn bounds(below: Option<Thousandths>, above: Option<Thousandths>) -> String {
-    let (above, below) = (above.map(|bound| format!("above {bound}")), below.map(|bound| format!("below {bound}")));
+    let (above, below) =
+        (above.map(|bound| format!("above {bound}")), below.map(|bound| format!("below {bound}")));
     above.into_iter().chain(below).collect::<Vec<_>>().join(" and ")
 }
 
@@ -149,22 +204,33 @@ pub fn forbidden(compare: Compare) -> &'static str {
 /// The result of a Prometheus gate.
 pub fn query(query: &str, result: &QueryResult, Compared { new, old, .. }: &Compared) -> String {
     match result {
-        QueryResult::Value { value, below, above } => format!("`{query}` is {value}, and must be {}", bounds(*below, *above)),
+        QueryResult::Value { value, below, above } => {
+            format!("`{query}` is {value}, and must be {}", bounds(*below, *above))
+        }
         QueryResult::Compared { compare, is_worse, new_mean, old_mean, points } => format!(
             "`{query}` is {}clearly {} for {new} than for {old}: the means of {points} values are {new_mean} and {old_mean}",
             if *is_worse { "" } else { "not " },
             forbidden(*compare)
         ),
         QueryResult::Unanswered(QueryError::NotConfigured) => {
-            format!("`{query}` cannot be run, because the leading server lacks the setting `prometheus`")
+            format!(
+                "`{query}` cannot be run, because the leading server lacks the setting `prometheus`"
+            )
         }
-        QueryResult::Unanswered(QueryError::NoData) => format!("Prometheus has too little data for `{query}`"),
-        QueryResult::Unanswered(QueryError::Ambiguous) => format!("`{query}` gives several values, and a gate needs one number"),
-        QueryResult::Unanswered(QueryError::Failed(why)) => format!("Prometheus failed to answer `{query}`: {why}"),
+        QueryResult::Unanswered(QueryError::NoData) => {
+            format!("Prometheus has too little data for `{query}`")
+        }
+        QueryResult::Unanswered(QueryError::Ambiguous) => {
+            format!("`{query}` gives several values, and a gate needs one number")
+        }
+        QueryResult::Unanswered(QueryError::Failed(why)) => {
+            format!("Prometheus failed to answer `{query}`: {why}")
+        }
     }
 }
 
-/// What to do about the evidence that stopped `rollout`. None for evidence about targets, whose failures have hints of their own.
+/// What to do about the evidence that stopped `rollout`. None for evidence about targets, whose
+/// failures have hints of their own.
 pub fn hint(evidence: &Evidence, rollout: &RolloutHead) -> Option<String> {
     let logs = format!("`swell logs {} --env {}`", rollout.pipeline, rollout.environment);
     Some(match evidence {
@@ -218,7 +284,8 @@ pub fn awaited(gates: &[Gate]) -> String {
     format!("the verdict of {}", gates.iter().map(name).collect::<Vec<_>>().join(" and "))
 }
 
-/// Why no bake with these settings judges traffic, as a clause after "because". None where it is judged, and for a rollback.
+/// Why no bake with these settings judges traffic, as a clause after "because". None where it is
+/// judged, and for a rollback.
 pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
     Some(match settings.unsplit {
         Some(Unsplit::Rollback) => return None,
@@ -226,8 +293,12 @@ pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
         Some(Unsplit::SameRelease) => "the environment already runs that release",
         Some(Unsplit::Rolling) => "the strategy `rolling` splits no traffic",
         Some(Unsplit::NoHttp) => "none of its services has an HTTP probe or a port named `http`",
-        Some(Unsplit::InPlace) => "its HTTP services start in place or have fixed ports, so two releases cannot run side by side",
-        Some(Unsplit::OldRelease) => "the old release has none of its HTTP services in a form that can run beside it",
+        Some(Unsplit::InPlace) => {
+            "its HTTP services start in place or have fixed ports, so two releases cannot run side by side"
+        }
+        Some(Unsplit::OldRelease) => {
+            "the old release has none of its HTTP services in a form that can run beside it"
+        }
         None if settings.bake == Millis(0) => "its bake is 0s",
         None => return None,
     })
@@ -237,19 +308,26 @@ pub fn unjudged_because(settings: &Settings) -> Option<&'static str> {
 pub fn not_judged(rollout: &Rollout) -> Option<String> {
     let release = &rollout.release;
     let mut parts = Vec::new();
-    parts
-        .extend(unjudged_because(&rollout.settings).map(|why| format!("{release} was not judged by its traffic, because {why}")));
-    let is_passed = |record: &&VerdictRecord| (record.gate, record.verdict) == (Gate::Analysis, Verdict::Pass);
-    let bakes: Vec<&Evidence> = rollout.verdicts.iter().filter(is_passed).map(|record| &record.evidence).collect();
+    parts.extend(
+        unjudged_because(&rollout.settings)
+            .map(|why| format!("{release} was not judged by its traffic, because {why}")),
+    );
+    let is_passed =
+        |record: &&VerdictRecord| (record.gate, record.verdict) == (Gate::Analysis, Verdict::Pass);
+    let bakes: Vec<&Evidence> =
+        rollout.verdicts.iter().filter(is_passed).map(|record| &record.evidence).collect();
     let of_bakes = |count: usize| match bakes.len() {
         1 => "its bake".to_owned(),
         all => format!("{count} of {all} bakes"),
     };
     let too_few = bakes.iter().filter_map(|evidence| match evidence {
-        Evidence::Traffic(traffic) if traffic.assessment.finding == Finding::TooFewRequests => Some(traffic.assessment),
+        Evidence::Traffic(traffic) if traffic.assessment.finding == Finding::TooFewRequests => {
+            Some(traffic.assessment)
+        }
         _ => None,
     });
-    let too_few: Vec<u64> = too_few.map(|assessment| assessment.new.requests.min(assessment.old.requests)).collect();
+    let too_few: Vec<u64> =
+        too_few.map(|assessment| assessment.new.requests.min(assessment.old.requests)).collect();
     if let Some(most) = too_few.iter().max() {
         parts.push(format!(
             "{release} was not judged in {}, because of too few requests: a release got at most {most}, and the judge needs \
@@ -257,15 +335,24 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
             of_bakes(too_few.len())
         ));
     }
-    if let count @ 1.. = bakes.iter().filter(|evidence| matches!(evidence, Evidence::GatewaysSilent { .. })).count() {
-        parts.push(format!("{release} was not judged in {}, because a gateway sent no measurements", of_bakes(count)));
+    if let count @ 1.. =
+        bakes.iter().filter(|evidence| matches!(evidence, Evidence::GatewaysSilent { .. })).count()
+    {
+        parts.push(format!(
+            "{release} was not judged in {}, because a gateway sent no measurements",
+            of_bakes(count)
+        ));
     }
     let promoted = rollout.verdicts.iter().filter(|record| record.verdict == Verdict::Overridden);
-    let mut promoted: Vec<String> =
-        promoted.map(|record| format!("the {} of wave {}", record.gate.name(), record.wave + 1)).collect();
+    let mut promoted: Vec<String> = promoted
+        .map(|record| format!("the {} of wave {}", record.gate.name(), record.wave + 1))
+        .collect();
     promoted.dedup();
     if !promoted.is_empty() {
-        parts.push(format!("{release} did not have to pass {}, because a person promoted it", promoted.join(" and ")));
+        parts.push(format!(
+            "{release} did not have to pass {}, because a person promoted it",
+            promoted.join(" and ")
+        ));
     }
     (!parts.is_empty()).then(|| parts.join("; "))
 }
@@ -274,23 +361,39 @@ pub fn not_judged(rollout: &Rollout) -> Option<String> {
 pub fn event_sentence(event: &Event) -> Option<String> {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
     let number = |key| data(key).parse::<u64>().unwrap_or_default();
-    let (count, failed) = (requests(number(DataKey::Requests)), failed_of(number(DataKey::Failed), number(DataKey::Requests)));
-    let (pipeline, release, traffic) = (data(DataKey::Pipeline), data(DataKey::Release), data(DataKey::Traffic));
+    let (count, failed) = (
+        requests(number(DataKey::Requests)),
+        failed_of(number(DataKey::Failed), number(DataKey::Requests)),
+    );
+    let (pipeline, release, traffic) =
+        (data(DataKey::Pipeline), data(DataKey::Release), data(DataKey::Traffic));
     Some(match (event.kind, data(DataKey::Reason)) {
         (EventKind::RolloutTrafficShifted, _) => format!("{release} has {traffic} of the traffic"),
         (EventKind::EnvironmentWarmTimeEnded, _) => format!("{release} is no longer kept warm"),
-        (EventKind::EnvironmentRequestsFailing, _) => format!("{pipeline} failed {failed} in the last minute"),
-        (EventKind::EnvironmentRequestsRecovered, _) => format!("{pipeline} no longer fails its users"),
-        (_, "more-errors") => format!("the new release failed {failed}, a larger share than the old release"),
-        (_, "slower") => format!("the new release answered {count} more slowly than the old release"),
+        (EventKind::EnvironmentRequestsFailing, _) => {
+            format!("{pipeline} failed {failed} in the last minute")
+        }
+        (EventKind::EnvironmentRequestsRecovered, _) => {
+            format!("{pipeline} no longer fails its users")
+        }
+        (_, "more-errors") => {
+            format!("the new release failed {failed}, a larger share than the old release")
+        }
+        (_, "slower") => {
+            format!("the new release answered {count} more slowly than the old release")
+        }
         (_, "not-judged") => format!("not judged: {count} reached the new release"),
-        (_, "no-worse") => format!("the new release failed {failed}, and was not found worse than the old release"),
+        (_, "no-worse") => {
+            format!("the new release failed {failed}, and was not found worse than the old release")
+        }
         (_, "fuse-blown") => format!(
             "service {} of the new release failed many requests in a row at gateway {}",
             data(DataKey::Service),
             data(DataKey::Gateway)
         ),
-        (_, "gateways-silent") => format!("no measurements come from gateway {}", data(DataKey::Gateway)),
+        (_, "gateways-silent") => {
+            format!("no measurements come from gateway {}", data(DataKey::Gateway))
+        }
         (_, "http-checked") => format!("the new release failed {failed} of an HTTP gate"),
         (_, "query-unanswered") => "the query of a Prometheus gate gave no number".to_owned(),
         (_, "query-answered") => "Prometheus answered the query of a gate".to_owned(),
@@ -312,24 +415,44 @@ mod tests {
     };
 
     fn found(finding: Finding) -> TrafficEvidence {
-        let new = Figures { requests: 23, errors: 11, p50_us: Some(150_000), p99_us: Some(181_200) };
+        let new =
+            Figures { requests: 23, errors: 11, p50_us: Some(150_000), p99_us: Some(181_200) };
         let old = Figures { requests: 410, errors: 0, p50_us: Some(4_240), p99_us: Some(62_000) };
-        let assessment = Assessment { finding, new, old, has_control: true, failed_users: (11, 0), evidence: 1000 };
+        let assessment = Assessment {
+            finding,
+            new,
+            old,
+            has_control: true,
+            failed_users: (11, 0),
+            evidence: 1000,
+        };
         let (service, weight) = (name("web"), Weight(50_000));
-        TrafficEvidence { service, region: None, weight, assessment, watched: Millis(3000), is_shadow: false, series: None }
+        TrafficEvidence {
+            service,
+            region: None,
+            weight,
+            assessment,
+            watched: Millis(3000),
+            is_shadow: false,
+            series: None,
+        }
     }
 
     #[test]
     fn finding_is_shown_with_the_figures_of_both_releases() {
         let named = Compared { new: "shop@5".to_owned(), old: "shop@4".to_owned(), settings: None };
         let said = |finding| traffic(&found(finding), &named);
-        assert_eq!(said(Finding::Worse(Symptom::Errors)), "shop@5 failed 11 of 23 requests (48%), and shop@4 failed 0 of 410");
+        assert_eq!(
+            said(Finding::Worse(Symptom::Errors)),
+            "shop@5 failed 11 of 23 requests (48%), and shop@4 failed 0 of 410"
+        );
         assert_eq!(
             said(Finding::Suspect(Symptom::Latency)),
             "shop@5 is slower: it answered in a median of 150 ms (p99 181 ms), and shop@4 in a median of 4.2 ms (p99 62 ms)"
         );
         assert!(said(Finding::TooFewRequests).starts_with("not judged: 23 requests"));
-        let mut switched = TrafficEvidence { is_shadow: true, ..found(Finding::Worse(Symptom::Errors)) };
+        let mut switched =
+            TrafficEvidence { is_shadow: true, ..found(Finding::Worse(Symptom::Errors)) };
         switched.assessment.has_control = false;
         assert_eq!(
             traffic(&switched, &Compared::default()),
@@ -340,17 +463,28 @@ mod tests {
 
     #[test]
     fn share_is_never_rounded_to_none_or_all() {
-        assert_eq!([0.0, 0.000_01, 0.002, 0.02, 0.999, 1.0].map(percent), ["0%", "under 0.1%", "0.2%", "2%", "99%", "100%"]);
+        assert_eq!(
+            [0.0, 0.000_01, 0.002, 0.02, 0.999, 1.0].map(percent),
+            ["0%", "under 0.1%", "0.2%", "2%", "99%", "100%"]
+        );
     }
 
     #[test]
     fn pause_by_a_check_names_the_cause_and_the_ways_out() {
-        let paused = |evidence| reason::pause(&PauseReason::Inconclusive(evidence), &Compared::default()).unwrap();
-        let silent = paused(Evidence::GatewaysSilent { names: vec!["edge-1".to_owned()], count: 1 });
+        let paused = |evidence| {
+            reason::pause(&PauseReason::Inconclusive(evidence), &Compared::default()).unwrap()
+        };
+        let silent =
+            paused(Evidence::GatewaysSilent { names: vec!["edge-1".to_owned()], count: 1 });
         assert!(silent.starts_with("gateway edge-1 sends no measurements"), "{silent}");
-        assert!(["resume repeats the bake", "promote", "abort"].iter().all(|way| silent.contains(way)), "{silent}");
-        let unset =
-            paused(Evidence::Query { query: "up".to_owned(), result: QueryResult::Unanswered(QueryError::NotConfigured) });
+        assert!(
+            ["resume repeats the bake", "promote", "abort"].iter().all(|way| silent.contains(way)),
+            "{silent}"
+        );
+        let unset = paused(Evidence::Query {
+            query: "up".to_owned(),
+            result: QueryResult::Unanswered(QueryError::NotConfigured),
+        });
         assert!(unset.contains("the setting `prometheus`"), "{unset}");
     }
 
@@ -362,13 +496,22 @@ mod tests {
         let release = world.release(2, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();
         world.change_wave(id);
-        world.report(world.wave_targets(id).min().unwrap(), Some(&release), Progress::Healthy, true);
+        world.report(
+            world.wave_targets(id).min().unwrap(),
+            Some(&release),
+            Progress::Healthy,
+            true,
+        );
         world.judge(id, Verdict::Pass).unwrap();
         assert_eq!(not_judged(&world.rollout(id)), None);
         let too_few = Evidence::Traffic(Box::new(found(Finding::TooFewRequests)));
         world.ok(world.rollout(id).verdict_of(Gate::Analysis, Verdict::Pass, too_few));
         world.ok(RolloutAction::Promote { rollout: id, force: false, why: None });
         let said = not_judged(&world.rollout(id)).unwrap();
-        assert!(said.contains("too few requests") && said.contains("the bake of wave 1, because a person promoted"), "{said}");
+        assert!(
+            said.contains("too few requests")
+                && said.contains("the bake of wave 1, because a person promoted"),
+            "{said}"
+        );
     }
 }

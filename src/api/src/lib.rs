@@ -1,7 +1,9 @@
-//! The resources of the API. The server makes them here from the records of state, with sentences made of typed reasons, and the command
-//! line reads the same types, so that the two and the dashboard cannot disagree. Knows nothing of HTTP.
+//! The resources of the API. The server makes them here from the records of state, with sentences
+//! made of typed reasons, and the command line reads the same types, so that the two and the
+//! dashboard cannot disagree. Knows nothing of HTTP.
 //!
-//! Ids are strings, times are milliseconds since 1970-01-01T00:00:00Z, durations end in `_ms`, sizes in `_bytes`, and waves count from 1.
+//! Ids are strings, times are milliseconds since 1970-01-01T00:00:00Z, durations end in `_ms`,
+//! sizes in `_bytes`, and waves count from 1.
 
 pub mod analysis;
 pub mod build;

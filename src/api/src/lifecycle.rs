@@ -43,49 +43,75 @@ pub struct ConsequenceView {
 
 impl From<&Consequence> for ConsequenceView {
     fn from(consequence: &Consequence) -> Self {
-        let count = |number: u64, one: &str| format!("{number} {one}{}", if number == 1 { "" } else { "s" });
+        let count = |number: u64, one: &str| {
+            format!("{number} {one}{}", if number == 1 { "" } else { "s" })
+        };
         let (code, pipeline, detail) = match consequence {
             Consequence::Stops { environment, pipeline, targets, serving_after } => {
                 let after = match serving_after {
                     0 => "no other target serves it there".to_owned(),
                     others => format!("it still serves on {others}"),
                 };
-                ("stops", Some(pipeline), format!("{pipeline} stops on {} of {environment}; {after}", count(*targets, "target")))
+                (
+                    "stops",
+                    Some(pipeline),
+                    format!(
+                        "{pipeline} stops on {} of {environment}; {after}",
+                        count(*targets, "target")
+                    ),
+                )
             }
-            Consequence::Starts { environment, pipeline, targets } => {
-                ("starts", Some(pipeline), format!("{pipeline} starts on {} of {environment}", count(*targets, "new target")))
-            }
+            Consequence::Starts { environment, pipeline, targets } => (
+                "starts",
+                Some(pipeline),
+                format!("{pipeline} starts on {} of {environment}", count(*targets, "new target")),
+            ),
             Consequence::Abandoned(pipeline) => {
-                let detail =
-                    format!("{pipeline} leaves the routes but keeps running there, unless `swell agent --drain` stops it");
+                let detail = format!(
+                    "{pipeline} leaves the routes but keeps running there, unless `swell agent --drain` stops it"
+                );
                 ("abandoned", Some(pipeline), detail)
             }
             Consequence::HistoryDeleted(pipeline) => {
-                let detail = format!("the builds, rollouts, releases and artifacts of {pipeline} are deleted");
+                let detail = format!(
+                    "the builds, rollouts, releases and artifacts of {pipeline} are deleted"
+                );
                 ("history_deleted", Some(pipeline), detail)
             }
-            Consequence::RefsDeleted(refs) => {
-                ("refs_deleted", None, format!("{} and all commits are deleted", count((*refs).into(), "ref")))
-            }
+            Consequence::RefsDeleted(refs) => (
+                "refs_deleted",
+                None,
+                format!("{} and all commits are deleted", count((*refs).into(), "ref")),
+            ),
             Consequence::DeploysAgain { environment, pipeline } => {
-                let detail = format!("a push deploys {pipeline} again, unless it removes `auto` from [deploy.{environment}]");
+                let detail = format!(
+                    "a push deploys {pipeline} again, unless it removes `auto` from [deploy.{environment}]"
+                );
                 ("deploys_again", Some(pipeline), detail)
             }
             Consequence::NamedInFile { environment, pipeline } => {
-                let detail = format!("the sections for {environment} in the pipeline file of {pipeline} no longer apply");
+                let detail = format!(
+                    "the sections for {environment} in the pipeline file of {pipeline} no longer apply"
+                );
                 ("named_in_file", Some(pipeline), detail)
             }
             Consequence::DataStays(pipeline) => {
-                let detail = format!("data and grants on targets stay under the name {pipeline}, for any pipeline that takes it");
+                let detail = format!(
+                    "data and grants on targets stay under the name {pipeline}, for any pipeline that takes it"
+                );
                 ("data_stays", Some(pipeline), detail)
             }
             Consequence::BranchesBuilt(pipeline) => {
-                let detail = format!("{pipeline} builds the branches of the new repository, and deploys those that `auto` names");
+                let detail = format!(
+                    "{pipeline} builds the branches of the new repository, and deploys those that `auto` names"
+                );
                 ("branches_built", Some(pipeline), detail)
             }
-            Consequence::SourceFollows(pipeline) => {
-                ("source_follows", Some(pipeline), format!("pipeline {pipeline} follows the repository to its new name"))
-            }
+            Consequence::SourceFollows(pipeline) => (
+                "source_follows",
+                Some(pipeline),
+                format!("pipeline {pipeline} follows the repository to its new name"),
+            ),
         };
         Self {
             code: code.to_owned(),

@@ -51,7 +51,8 @@ pub struct NumberedLineView {
     pub phase: String,
     /// Whether it was written to standard error.
     pub stderr: bool,
-    /// The line with its colors and control characters, without its line break. Beyond 4,000 bytes its middle is left out.
+    /// The line with its colors and control characters, without its line break. Beyond 4,000 bytes
+    /// its middle is left out.
     pub text: String,
 }
 
@@ -75,7 +76,8 @@ pub struct ExcerptLineView {
     pub number: u64,
     /// Time of the output, in milliseconds since 1970.
     pub at: u64,
-    /// About 2 KiB of the line at most, without colors. Remove control characters before it reaches a terminal.
+    /// About 2 KiB of the line at most, without colors. Remove control characters before it reaches
+    /// a terminal.
     pub text: String,
     /// False for a line that only stands near a match.
     pub matches: bool,
@@ -97,7 +99,8 @@ pub enum ServiceLogEntry {
         run: u64,
         /// Whether it was written to standard error.
         stderr: bool,
-        /// The line as it was printed, without its line break. Remove control characters before it reaches a terminal.
+        /// The line as it was printed, without its line break. Remove control characters before it
+        /// reaches a terminal.
         text: String,
     },
     /// A remark of the server on output that is missing.

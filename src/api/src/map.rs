@@ -25,7 +25,8 @@ pub struct ZoneView {
     pub zone: String,
     /// Number of its targets.
     pub count: u64,
-    /// Their indexes in ascending order, each as its distance from the one before, in unsigned LEB128 and then base64.
+    /// Their indexes in ascending order, each as its distance from the one before, in unsigned
+    /// LEB128 and then base64.
     pub targets: String,
 }
 
@@ -47,8 +48,9 @@ pub struct MapChunkView {
     pub number: u32,
     /// Changes whenever `cells` does.
     pub tag: String,
-    /// One byte for each target, in base64. The low three bits: 0 no such target, 1 idle, 2 healthy, 3 starting, 4 unhealthy,
-    /// 5 unreachable, 6 cordoned. The high five: 0 no release, 31 another one, or else 1 plus the place in `releases`.
+    /// One byte for each target, in base64. The low three bits: 0 no such target, 1 idle, 2
+    /// healthy, 3 starting, 4 unhealthy, 5 unreachable, 6 cordoned. The high five: 0 no release, 31
+    /// another one, or else 1 plus the place in `releases`.
     pub cells: String,
 }
 
@@ -68,8 +70,10 @@ pub fn views(map: FleetMap) -> (FleetLayoutView, FleetMapView) {
         tag: tag(&[&number.to_le_bytes(), cells.as_slice()].concat()),
         cells: STANDARD.encode(cells),
     };
-    let (releases, chunks) =
-        (map.releases.iter().map(ToString::to_string).collect(), map.chunks.into_iter().map(chunk).collect());
+    let (releases, chunks) = (
+        map.releases.iter().map(ToString::to_string).collect(),
+        map.chunks.into_iter().map(chunk).collect(),
+    );
     (FleetLayoutView { tag: layout.clone(), zones }, FleetMapView { layout, releases, chunks })
 }
 

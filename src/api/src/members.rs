@@ -69,8 +69,11 @@ pub struct MemberContentView {
 impl MembersView {
     /// Puts `survey` into words.
     pub fn of(survey: &Survey, mut content: BTreeMap<u64, MemberContentView>) -> Self {
-        let tolerance = failure_tolerance(&survey.servers.in_state(ServerState::Voter), &survey.healthy());
-        let view = |(id, server): (&u64, &Server)| member(survey, *id, server, content.remove(id), tolerance.is_some());
+        let tolerance =
+            failure_tolerance(&survey.servers.in_state(ServerState::Voter), &survey.healthy());
+        let view = |(id, server): (&u64, &Server)| {
+            member(survey, *id, server, content.remove(id), tolerance.is_some())
+        };
         Self {
             servers: survey.servers.members.iter().map(view).collect(),
             failure_tolerance: tolerance,
@@ -80,9 +83,18 @@ impl MembersView {
     }
 }
 
-fn member(survey: &Survey, id: u64, server: &Server, content: Option<MemberContentView>, has_majority: bool) -> MemberView {
+fn member(
+    survey: &Survey,
+    id: u64,
+    server: &Server,
+    content: Option<MemberContentView>,
+    has_majority: bool,
+) -> MemberView {
     let info = server.info.clone();
-    let (problem, hint) = survey.problem(id).map(|problem| explain(id, &info.peer_address, problem, has_majority)).unzip();
+    let (problem, hint) = survey
+        .problem(id)
+        .map(|problem| explain(id, &info.peer_address, problem, has_majority))
+        .unzip();
     MemberView {
         id,
         name: info.name.to_string(),
@@ -107,23 +119,40 @@ fn explain(id: u64, address: &str, problem: ServerProblem, has_majority: bool) -
                 "run `swell cluster remove {id}`, keep its folder for a report of this defect, and join it with an empty one"
             ),
         ),
-        ServerProblem::OutOfSpace => ("stepped aside: its disk is full".into(), "free space there; it returns by itself".into()),
+        ServerProblem::OutOfSpace => (
+            "stepped aside: its disk is full".into(),
+            "free space there; it returns by itself".into(),
+        ),
         ServerProblem::Unreachable(cause) => {
-            let removal =
-                if has_majority { format!("; if it is gone for good, run `swell cluster remove {id}`") } else { String::new() };
-            (format!("does not answer: {cause}"), format!("start it, or open the way to {address}{removal}"))
+            let removal = if has_majority {
+                format!("; if it is gone for good, run `swell cluster remove {id}`")
+            } else {
+                String::new()
+            };
+            (
+                format!("does not answer: {cause}"),
+                format!("start it, or open the way to {address}{removal}"),
+            )
         }
-        ServerProblem::Stopping => ("is stopping".into(), "start it again before you stop another".into()),
-        ServerProblem::NoLeader => ("knows no leader".into(), "it needs to reach a majority of the voters".into()),
-        ServerProblem::Behind(entries) => (format!("is {entries} log entries behind"), "wait until it has caught up".into()),
+        ServerProblem::Stopping => {
+            ("is stopping".into(), "start it again before you stop another".into())
+        }
+        ServerProblem::NoLeader => {
+            ("knows no leader".into(), "it needs to reach a majority of the voters".into())
+        }
+        ServerProblem::Behind(entries) => {
+            (format!("is {entries} log entries behind"), "wait until it has caught up".into())
+        }
     }
 }
 
 fn advice(survey: &Survey, tolerance: Option<usize>) -> Option<String> {
     let voters = survey.servers.in_state(ServerState::Voter);
-    let answering = voters.iter().filter(|voter| survey.reports.get(voter).is_some_and(Result::is_ok)).count();
+    let answering =
+        voters.iter().filter(|voter| survey.reports.get(voter).is_some_and(Result::is_ok)).count();
     let (all, needed) = (voters.len(), voters.len() / 2 + 1);
-    let level = survey.servers.members.values().map(|server| server.info.feature_levels.max).min()?;
+    let level =
+        survey.servers.members.values().map(|server| server.info.feature_levels.max).min()?;
     Some(match tolerance {
         None if answering < needed => format!(
             "This server reaches {answering} of {all} voters, and changes need {needed}; services keep running. Bring the others back. \

@@ -10,7 +10,10 @@ pub fn next_step(rollout: &Rollout) -> Option<String> {
         state if state.is_end() => return None,
         RolloutState::Blocked => return Some("It begins as soon as nothing blocks it.".to_owned()),
         RolloutState::RollingBack => {
-            let goal = rollout.stable.as_ref().map_or("are stopped".to_owned(), |stable| format!("return to {stable}"));
+            let goal = rollout
+                .stable
+                .as_ref()
+                .map_or("are stopped".to_owned(), |stable| format!("return to {stable}"));
             return Some(format!("The changed targets {goal}."));
         }
         _ => {}
@@ -24,13 +27,23 @@ pub fn next_step(rollout: &Rollout) -> Option<String> {
     };
     let then = match waves.get(rollout.wave as usize)?.steps.get(rollout.step as usize + 1) {
         Some(step) if step.gate == Gate::Bake && rollout.settings.unsplit.is_none() => {
-            format!("{release} bakes for {} with {}% of the traffic", rollout.settings.bake, percent(step.weight))
+            format!(
+                "{release} bakes for {} with {}% of the traffic",
+                rollout.settings.bake,
+                percent(step.weight)
+            )
         }
-        Some(step) if step.gate == Gate::Bake => format!("{release} bakes for {}", rollout.settings.bake),
-        Some(step) if step.gate == Gate::Convergence => "the first targets get the release".to_owned(),
+        Some(step) if step.gate == Gate::Bake => {
+            format!("{release} bakes for {}", rollout.settings.bake)
+        }
+        Some(step) if step.gate == Gate::Convergence => {
+            "the first targets get the release".to_owned()
+        }
         Some(step) if step.gate == Gate::After => "the `after` task runs".to_owned(),
         Some(_) => "they are checked".to_owned(),
-        None if rollout.wave as usize + 1 < waves.len() => format!("wave {} of {} begins", rollout.wave + 2, waves.len()),
+        None if rollout.wave as usize + 1 < waves.len() => {
+            format!("wave {} of {} begins", rollout.wave + 2, waves.len())
+        }
         None => format!("{release} becomes the stable release"),
     };
     Some(format!("{condition}, {then}."))

@@ -1,4 +1,5 @@
-//! The API's view of everything at once: the things that need a person, the work in progress, and a page of pipelines.
+//! The API's view of everything at once: the things that need a person, the work in progress, and a
+//! page of pipelines.
 
 use std::collections::BTreeSet;
 
@@ -23,11 +24,13 @@ use swell_model::{
 /// The present state of all pipelines that match a filter.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct OverviewView {
-    /// The first 50 things that a person should look at, the gravest first. In a large cluster they may be a few seconds old.
+    /// The first 50 things that a person should look at, the gravest first. In a large cluster they
+    /// may be a few seconds old.
     pub attention: Vec<AttentionView>,
     /// Number of all of those.
     pub attention_count: usize,
-    /// The newest 50 open rollouts, as in lists. The first five that bake have the figures of their traffic.
+    /// The newest 50 open rollouts, as in lists. The first five that bake have the figures of their
+    /// traffic.
     pub rollouts: Vec<RolloutView>,
     /// Number of all open rollouts.
     pub rollout_count: usize,
@@ -75,7 +78,8 @@ pub struct AttentionView {
     pub rollout: Option<String>,
     /// Id of the build that it is about.
     pub build: Option<String>,
-    /// Targets whose agents are away, if nothing else is wrong. All deployments with only this trouble are one item, under the first of them.
+    /// Targets whose agents are away, if nothing else is wrong. All deployments with only this
+    /// trouble are one item, under the first of them.
     pub unreachable: Option<TargetSet>,
     /// The matter in a sentence.
     pub summary: String,
@@ -87,8 +91,12 @@ pub struct AttentionView {
 
 impl AttentionView {
     /// For a deployment that is not healthy.
-    pub fn broken(Deployment { pipeline, environment, .. }: &Deployment, health: HealthView) -> Self {
-        let state = if health.state == HealthState::Unknown { "unreachable" } else { health.state.name() };
+    pub fn broken(
+        Deployment { pipeline, environment, .. }: &Deployment,
+        health: HealthView,
+    ) -> Self {
+        let state =
+            if health.state == HealthState::Unknown { "unreachable" } else { health.state.name() };
         let only_unreachable = health.state == HealthState::Degraded && !health.blames_release;
         Self {
             kind: AttentionKind::Broken,
@@ -103,11 +111,15 @@ impl AttentionView {
         }
     }
 
-    /// Makes one item of those about unreachable targets, since one machine that is down concerns every pipeline on it.
+    /// Makes one item of those about unreachable targets, since one machine that is down concerns
+    /// every pipeline on it.
     pub fn merge_unreachable(items: impl Iterator<Item = Self>) -> Vec<Self> {
-        let (away, mut items): (Vec<_>, Vec<_>) = items.partition(|item| item.unreachable.is_some());
+        let (away, mut items): (Vec<_>, Vec<_>) =
+            items.partition(|item| item.unreachable.is_some());
         let sets = || away.iter().filter_map(|item| item.unreachable.as_ref());
-        let (Some(first), Some(most)) = (away.first(), sets().map(|set| set.count).max()) else { return items };
+        let (Some(first), Some(most)) = (away.first(), sets().map(|set| set.count).max()) else {
+            return items;
+        };
         let names: BTreeSet<&String> = sets().flat_map(|set| &set.names).collect();
         let count = most.max(names.len() as u64);
         let names: Vec<String> = names.into_iter().take(SAMPLE_NAMES_MAX).cloned().collect();
@@ -117,11 +129,22 @@ impl AttentionView {
             _ => format!("At least {count} targets are unreachable"),
         };
         let degraded = match away.len() {
-            1 => format!("{} in {} is", first.pipeline, first.environment.as_deref().unwrap_or_default()),
+            1 => format!(
+                "{} in {} is",
+                first.pipeline,
+                first.environment.as_deref().unwrap_or_default()
+            ),
             several => format!("{several} deployments are"),
         };
-        let detail = Some(format!("{degraded} degraded for this reason alone. Check the machines and their agents."));
-        let merged = Self { summary, detail, unreachable: Some(TargetSet { count, names }), ..first.clone() };
+        let detail = Some(format!(
+            "{degraded} degraded for this reason alone. Check the machines and their agents."
+        ));
+        let merged = Self {
+            summary,
+            detail,
+            unreachable: Some(TargetSet { count, names }),
+            ..first.clone()
+        };
         items.insert(items.partition_point(|item| item.kind == AttentionKind::Broken), merged);
         items
     }
@@ -139,11 +162,19 @@ impl AttentionView {
             unreachable: None,
             summary: match kind {
                 AttentionKind::RolledBack => format!("{release} was rolled back in {environment}"),
-                _ if is_blocked => format!("The rollout of {release} to {environment} waits for approval"),
+                _ if is_blocked => {
+                    format!("The rollout of {release} to {environment} waits for approval")
+                }
                 _ => format!("The rollout of {release} to {environment} needs a decision"),
             },
             detail: waits_for
-                .map(|wait| if is_blocked { format!("Before it begins, {wait}") } else { format!("It waits for {wait}") })
+                .map(|wait| {
+                    if is_blocked {
+                        format!("Before it begins, {wait}")
+                    } else {
+                        format!("It waits for {wait}")
+                    }
+                })
                 .or_else(|| reason::why(rollout)),
             at: rollout.ended_at.or(rollout.paused.as_ref().map(|pause| pause.at)).map(|at| at.0),
         }
@@ -154,7 +185,10 @@ impl AttentionView {
         let BuildView { id, pipeline, failure, ended_at, .. } = BuildView::brief(build, None);
         Self {
             kind: AttentionKind::BuildFailed,
-            summary: format!("The last build of {pipeline} on {} failed", build.branch().unwrap_or(&build.git_ref)),
+            summary: format!(
+                "The last build of {pipeline} on {} failed",
+                build.branch().unwrap_or(&build.git_ref)
+            ),
             pipeline,
             environment: None,
             rollout: None,

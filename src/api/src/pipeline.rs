@@ -49,9 +49,11 @@ pub struct PipelineView {
     pub retention_history_ms: u64,
     /// Id of the newest release.
     pub newest_release: Option<String>,
-    /// Branches whose last push led to no build: the newest five among the default branch and the first 100 by name. Empty in lists.
+    /// Branches whose last push led to no build: the newest five among the default branch and the
+    /// first 100 by name. Empty in lists.
     pub skipped_pushes: Vec<SkippedPushView>,
-    /// Reason why the leading server keeps failing at its work, such as its scheduled builds. Null in lists.
+    /// Reason why the leading server keeps failing at its work, such as its scheduled builds. Null
+    /// in lists.
     pub failure: Option<String>,
     /// Time of its creation.
     pub created_at: u64,
@@ -70,7 +72,12 @@ impl From<Pipeline> for PipelineView {
                 Source::Remote(url) => SourceView::Remote(url),
             },
             logins: pipeline.access.logins.into_iter().map(Into::into).collect(),
-            submodule_repos: pipeline.access.submodule_repositories.iter().map(ToString::to_string).collect(),
+            submodule_repos: pipeline
+                .access
+                .submodule_repositories
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             skipped_pushes: Vec::new(),
             failure: None,
             file: pipeline.file,

@@ -38,13 +38,24 @@ pub struct ChangingView {
 
 impl PlacementView {
     /// Puts `placement` into words.
-    pub fn new(pipeline: &PipelineName, environment: &EnvironmentName, Placement { release, rollout, phase }: Placement) -> Self {
+    pub fn new(
+        pipeline: &PipelineName,
+        environment: &EnvironmentName,
+        Placement { release, rollout, phase }: Placement,
+    ) -> Self {
         let release = release.map(|release| release.to_string());
         let stable = release.as_deref().unwrap_or("nothing");
         let (summary, changing) = match phase {
             PlacementPhase::Settled => (stable.to_owned(), None),
-            PlacementPhase::Mixed => (format!("{stable}, except on the targets that {rollout} left behind when it failed"), None),
-            PlacementPhase::UndeployedLater => (format!("{stable}, unless it was undeployed by then"), None),
+            PlacementPhase::Mixed => (
+                format!(
+                    "{stable}, except on the targets that {rollout} left behind when it failed"
+                ),
+                None,
+            ),
+            PlacementPhase::UndeployedLater => {
+                (format!("{stable}, unless it was undeployed by then"), None)
+            }
             PlacementPhase::Changing { to, wave, wave_count } => {
                 let summary = format!("wave {wave} of {wave_count}, from {stable} to {to}");
                 (summary, Some(ChangingView { to: to.to_string(), wave, wave_count }))

@@ -65,7 +65,8 @@ pub struct PlanView {
     pub checks: Vec<String>,
     /// Sentence that warns of a newer release that ran here and is marked irreversible.
     pub warning: Option<String>,
-    /// Sentence that says which services run twice, where and for how long; null where traffic is not split.
+    /// Sentence that says which services run twice, where and for how long; null where traffic is
+    /// not split.
     pub capacity: Option<String>,
     /// Sentence that says why traffic would not be judged; null if it would, and for a rollback.
     pub not_judged: Option<String>,
@@ -132,17 +133,32 @@ impl PlanView {
         let mut connected = 0;
         for (place, wave) in plan.waves.iter().enumerate() {
             let deadline = wave_deadline(plan, place, &timing);
-            let gates = wave.steps.iter().map(|step| plan_traffic::step(step, wave, deadline, settings)).collect();
+            let gates = wave
+                .steps
+                .iter()
+                .map(|step| plan_traffic::step(step, wave, deadline, settings))
+                .collect();
             let steps = StepView::all(&wave.steps, settings);
             connected += wave.targets.intersection_len(&planned.connected);
             let targets = TargetSet::of(tables, &wave.targets, super::targets::NAMED_MAX)?;
-            waves.push(PlannedWaveView { number: place as u32 + 1, region: wave.region.clone(), targets, steps, gates });
+            waves.push(PlannedWaveView {
+                number: place as u32 + 1,
+                region: wave.region.clone(),
+                targets,
+                steps,
+                gates,
+            });
         }
-        let stable: Option<Release> = planned.stable.as_ref().map(|id| tables.get(&release_key(id))).transpose()?.flatten();
-        let deployment: Option<Deployment> = tables.get(&deployment_key(environment, &release.id.pipeline))?;
-        let irreversible =
-            deployment.as_ref().map(|deployment| irreversible_since(tables, deployment, &release.id)).transpose()?;
-        let traffic = deployment.map(|deployment| recent.of(&deployment).figures()).unwrap_or_default();
+        let stable: Option<Release> =
+            planned.stable.as_ref().map(|id| tables.get(&release_key(id))).transpose()?.flatten();
+        let deployment: Option<Deployment> =
+            tables.get(&deployment_key(environment, &release.id.pipeline))?;
+        let irreversible = deployment
+            .as_ref()
+            .map(|deployment| irreversible_since(tables, deployment, &release.id))
+            .transpose()?;
+        let traffic =
+            deployment.map(|deployment| recent.of(&deployment).figures()).unwrap_or_default();
         let unjudged = judgment::unjudged_because(settings);
         let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
         let distribution = artifact.map(|Artifact { size, .. }| {
@@ -152,11 +168,16 @@ impl PlanView {
         });
         Ok(Self {
             distribution,
-            warning: Some(warnings(tables, release, environment, purpose, irreversible.flatten())?.join("; "))
-                .filter(|text| !text.is_empty()),
+            warning: Some(
+                warnings(tables, release, environment, purpose, irreversible.flatten())?.join("; "),
+            )
+            .filter(|text| !text.is_empty()),
             checks: plan_traffic::checks(planned, &deploy, release, environment),
-            capacity: stable.and_then(|stable| plan_traffic::capacity(planned, &deploy, release, &stable)),
-            not_judged: unjudged.map(|why| format!("{} will not be judged by its traffic, because {why}", release.id)),
+            capacity: stable
+                .and_then(|stable| plan_traffic::capacity(planned, &deploy, release, &stable)),
+            not_judged: unjudged.map(|why| {
+                format!("{} will not be judged by its traffic, because {why}", release.id)
+            }),
             sensitivity: plan_traffic::sensitivity(planned, traffic),
             pipeline: release.id.pipeline.to_string(),
             environment: environment.to_string(),
@@ -194,7 +215,8 @@ impl PlanView {
     }
 }
 
-/// What a person should know before `release` goes to `environment`: that it would be refused, or what going back does not undo.
+/// What a person should know before `release` goes to `environment`: that it would be refused, or
+/// what going back does not undo.
 fn warnings<T: ReadTables>(
     tables: &T,
     release: &Release,
@@ -203,18 +225,31 @@ fn warnings<T: ReadTables>(
     irreversible: Option<ReleaseId>,
 ) -> Result<Vec<String>, TablesError> {
     let id = &release.id;
-    let mut warnings = Vec::from_iter(
-        irreversible
-            .map(|newer| format!("{newer} is marked irreversible, so {id} may not work with the data that it has written")),
-    );
+    let mut warnings = Vec::from_iter(irreversible.map(|newer| {
+        format!(
+            "{newer} is marked irreversible, so {id} may not work with the data that it has written"
+        )
+    }));
     let history = TaskHistory::load(tables, &id.pipeline, environment)?;
-    let migrations: Vec<String> =
-        history.migrations_since(id).map(|done| format!("{} of {} ({})", done.name, done.release, done.run)).collect();
+    let migrations: Vec<String> = history
+        .migrations_since(id)
+        .map(|done| format!("{} of {} ({})", done.name, done.release, done.run))
+        .collect();
     if !migrations.is_empty() {
-        warnings.push(format!("these migrations ran after {id}, and are not undone: {}", migrations.join(", ")));
+        warnings.push(format!(
+            "these migrations ran after {id}, and are not undone: {}",
+            migrations.join(", ")
+        ));
     }
     if let Some(environment) = tables.get::<Environment>(&key(environment.as_str()))? {
-        match check_request(tables, &environment, release, (purpose, false), None, time_for(tables, &environment)?) {
+        match check_request(
+            tables,
+            &environment,
+            release,
+            (purpose, false),
+            None,
+            time_for(tables, &environment)?,
+        ) {
             Ok(clearance) => {
                 let needed = approvals_needed(&environment.policy.protection, &clearance);
                 warnings.extend(
@@ -222,7 +257,9 @@ fn warnings<T: ReadTables>(
                         .then(|| format!("a deploy waits until it has its approvals: {needed}")),
                 );
             }
-            Err(RuleError::Rejected(rejection)) => warnings.push(format!("a deploy would be refused: {rejection}")),
+            Err(RuleError::Rejected(rejection)) => {
+                warnings.push(format!("a deploy would be refused: {rejection}"))
+            }
             Err(RuleError::Tables(error)) => return Err(error),
         }
     }

@@ -1,4 +1,5 @@
-//! Sentences of a plan about its steps, its checks, the capacity that it needs and what the judge can see. Pure: reads no state.
+//! Sentences of a plan about its steps, its checks, the capacity that it needs and what the judge
+//! can see. Pure: reads no state.
 
 use super::{
     judgment::{bounds, forbidden, percent},
@@ -24,9 +25,13 @@ pub fn step(step: &Step, wave: &PlannedWave, deadline: Millis, settings: &Settin
     let deadline = reason::rounded(deadline);
     let mut text = match (step.gate, wave.max_failures) {
         (Gate::Convergence, 0) => format!("convergence: healthy within {deadline}"),
-        (Gate::Convergence, most) => format!("convergence: healthy within {deadline}, all but {most} of those changed by then"),
+        (Gate::Convergence, most) => format!(
+            "convergence: healthy within {deadline}, all but {most} of those changed by then"
+        ),
         (Gate::Bake, _) => format!("bake: healthy for {}", settings.bake),
-        (Gate::Before, _) => return "before: the task succeeds, unless it has for this build".to_owned(),
+        (Gate::Before, _) => {
+            return "before: the task succeeds, unless it has for this build".to_owned();
+        }
         (Gate::After, _) => "after: the task succeeds".to_owned(),
         (gate, _) => format!("{}: healthy", gate.name()),
     };
@@ -43,10 +48,21 @@ pub fn step(step: &Step, wave: &PlannedWave, deadline: Millis, settings: &Settin
 }
 
 /// Spells out each gate that runs during a bake.
-pub fn checks(planned: &PlannedRollout, deploy: &Deploy, release: &Release, environment: &EnvironmentName) -> Vec<String> {
+pub fn checks(
+    planned: &PlannedRollout,
+    deploy: &Deploy,
+    release: &Release,
+    environment: &EnvironmentName,
+) -> Vec<String> {
     let Some((_, bake)) = first_bake(planned) else { return Vec::new() };
-    let text = |check: &Gate| match if let Gate::Command(place) = check { Some(*place) } else { check.place() } {
-        Some(place) => deploy.gates.get(usize::from(place)).map(|gate| of_file(gate, release, environment)),
+    let text = |check: &Gate| match if let Gate::Command(place) = check {
+        Some(*place)
+    } else {
+        check.place()
+    } {
+        Some(place) => {
+            deploy.gates.get(usize::from(place)).map(|gate| of_file(gate, release, environment))
+        }
         None => Some(analysis(&planned.settings, bake)),
     };
     bake.checks.iter().filter_map(text).collect()
@@ -61,7 +77,9 @@ fn analysis(Settings { analysis, .. }: &Settings, bake: &Step) -> String {
     let (errors, latency) = (analysis.error_rate, analysis.p99);
     let limits = format!("{errors} times the old one's error rate, or {latency} times its latency");
     if bake.weight == Weight::ALL {
-        return format!("analysis: the rollout pauses if the new release has {limits}, and goes back if it is far worse{effect}");
+        return format!(
+            "analysis: the rollout pauses if the new release has {limits}, and goes back if it is far worse{effect}"
+        );
     }
     format!("analysis: the new release fails at {limits}{effect}")
 }
@@ -69,22 +87,45 @@ fn analysis(Settings { analysis, .. }: &Settings, bake: &Step) -> String {
 fn of_file(gate: &pipeline_file::Gate, release: &Release, environment: &EnvironmentName) -> String {
     let query = gate.query(&release.id, environment);
     let condition = match (&gate.http, gate.compare) {
-        _ if !gate.command.is_empty() => format!("command: `{}` must succeed", gate.command.join(" ")),
-        (Some(path), _) => format!("http: {} of the requests for {path} must succeed", gate.success.unwrap_or(BasisPoints::ALL)),
-        (None, Some(compare)) => format!("prometheus: `{query}` must not be {} than for the old release", forbidden(compare)),
+        _ if !gate.command.is_empty() => {
+            format!("command: `{}` must succeed", gate.command.join(" "))
+        }
+        (Some(path), _) => format!(
+            "http: {} of the requests for {path} must succeed",
+            gate.success.unwrap_or(BasisPoints::ALL)
+        ),
+        (None, Some(compare)) => format!(
+            "prometheus: `{query}` must not be {} than for the old release",
+            forbidden(compare)
+        ),
         (None, None) => format!("prometheus: `{query}` must be {}", bounds(gate.below, gate.above)),
     };
-    condition + if gate.on_failure() == OnFailure::Pause { "; a failure pauses the rollout" } else { "" }
+    condition
+        + if gate.on_failure() == OnFailure::Pause { "; a failure pauses the rollout" } else { "" }
 }
 
 fn first_bake(planned: &PlannedRollout) -> Option<(&PlannedWave, &Step)> {
-    planned.plan.waves.iter().find_map(|wave| Some((wave, wave.steps.iter().find(|step| step.gate == Gate::Bake)?)))
+    planned
+        .plan
+        .waves
+        .iter()
+        .find_map(|wave| Some((wave, wave.steps.iter().find(|step| step.gate == Gate::Bake)?)))
 }
 
-/// Which services run twice, where, and for how long. None where traffic is not split. `old` is the stable release.
-pub fn capacity(planned: &PlannedRollout, deploy: &Deploy, new: &Release, old: &Release) -> Option<String> {
+/// Which services run twice, where, and for how long. None where traffic is not split. `old` is the
+/// stable release.
+pub fn capacity(
+    planned: &PlannedRollout,
+    deploy: &Deploy,
+    new: &Release,
+    old: &Release,
+) -> Option<String> {
     let is_in_old = |name| old.file.service.get(name).is_some_and(|service| service.can_be_split());
-    let twice = new.file.service.iter().filter(|(name, service)| service.can_be_split() && is_in_old(*name));
+    let twice = new
+        .file
+        .service
+        .iter()
+        .filter(|(name, service)| service.can_be_split() && is_in_old(*name));
     let twice: Vec<&str> = twice.map(|(name, _)| name.as_str()).collect();
     let services = match twice.as_slice() {
         [one] => format!("Service {one} runs"),
@@ -102,9 +143,11 @@ pub fn capacity(planned: &PlannedRollout, deploy: &Deploy, new: &Release, old: &
     planned.settings.unsplit.is_none().then_some(text)
 }
 
-/// What the first bake can find if the traffic stays as it was in the last minute. None where no bake judges traffic.
+/// What the first bake can find if the traffic stays as it was in the last minute. None where no
+/// bake judges traffic.
 pub fn sensitivity(planned: &PlannedRollout, recent: Figures) -> Option<String> {
-    let (wave, bake) = first_bake(planned).filter(|(_, bake)| bake.checks.contains(&Gate::Analysis))?;
+    let (wave, bake) =
+        first_bake(planned).filter(|(_, bake)| bake.checks.contains(&Gate::Analysis))?;
     let Settings { analysis, bake: duration, .. } = &planned.settings;
     let of_region = planned.plan.waves.iter().filter(|other| other.region == wave.region);
     let in_region: u64 = of_region.map(|other| other.targets.len()).sum();
@@ -113,7 +156,14 @@ pub fn sensitivity(planned: &PlannedRollout, recent: Figures) -> Option<String> 
     // A region is taken to have the same share of the requests as of the targets.
     let per_ms_in_region = per_ms * Weight::of(in_region, planned.plan.total.into()).as_f64();
     let old_rate = recent.errors as f64 / recent.requests.max(1) as f64;
-    let found_in = |ms: u64| detectable_error_rate((per_ms_in_region * ms as f64) as u64, old_rate, shares, analysis.limits());
+    let found_in = |ms: u64| {
+        detectable_error_rate(
+            (per_ms_in_region * ms as f64) as u64,
+            old_rate,
+            shares,
+            analysis.limits(),
+        )
+    };
     let at = match recent.requests {
         0 => "Without requests, as in the last minute".to_owned(),
         1 => "At 1 request a minute".to_owned(),
@@ -121,7 +171,9 @@ pub fn sensitivity(planned: &PlannedRollout, recent: Figures) -> Option<String> 
         _ => format!("At {:.0} requests a second", per_ms * 1000.0),
     };
     let outcome = match found_in(duration.0) {
-        Some(rate) if rate < 1.0 => format!("finds a release that fails {} of its requests", percent(rate.max(0.001))),
+        Some(rate) if rate < 1.0 => {
+            format!("finds a release that fails {} of its requests", percent(rate.max(0.001)))
+        }
         Some(_) => "is unlikely to find a release that fails requests".to_owned(),
         None if found_in(duration.0 + OVERTIME.0).is_some() => {
             format!(
@@ -129,8 +181,11 @@ pub fn sensitivity(planned: &PlannedRollout, recent: Figures) -> Option<String> 
             )
         }
         None => {
-            let then = if analysis.inconclusive == Inconclusive::Pause { "pauses" } else { "goes on" };
-            format!("will not be judged, because the new release needs {REQUESTS_MIN} requests; the rollout then {then}")
+            let then =
+                if analysis.inconclusive == Inconclusive::Pause { "pauses" } else { "goes on" };
+            format!(
+                "will not be judged, because the new release needs {REQUESTS_MIN} requests; the rollout then {then}"
+            )
         }
     };
     Some(format!("{at}, the first bake {outcome}"))
@@ -150,7 +205,8 @@ mod tests {
     fn plan_says_what_is_checked_what_runs_twice_and_what_the_judge_can_see() {
         let gates = r#"gates = [{ http = "/deep", success = "99.5%" }, { prometheus = "max(depth)", below = 1000 }]"#;
         let (mut world, file) = World::with_fleet(6, &format!("{FILE}{gates}\n"));
-        let (old, new, environment) = (world.deployed(1, &file), world.release(2, &file), name("production"));
+        let (old, new, environment) =
+            (world.deployed(1, &file), world.release(2, &file), name("production"));
         let planned = planned(&world.tables, &environment, &new, Purpose::Deploy).unwrap();
         let [old, new]: [Release; 2] = [old, new].map(|id| world.get(release_key(&id)));
         let deploy = file.deploy_to(&environment);
@@ -162,15 +218,25 @@ mod tests {
         );
         assert_eq!(
             checks(&planned, &deploy, &new, &environment)[1..],
-            ["http: 99.5% of the requests for /deep must succeed", "prometheus: `max(depth)` must be below 1000"]
+            [
+                "http: 99.5% of the requests for /deep must succeed",
+                "prometheus: `max(depth)` must be below 1000"
+            ]
         );
         assert_eq!(
             capacity(&planned, &deploy, &new, &old).unwrap(),
             "Service web runs twice on up to 6 targets: shop@1 keeps running until 10m after the rollout ends"
         );
-        let seen = |requests| sensitivity(&planned, Figures { requests, ..Figures::default() }).unwrap();
-        assert!(seen(60_000).starts_with("At 1000 requests a second, the first bake finds a release that fails"));
-        assert!(seen(2400).starts_with("At 40 requests a second, the first bake takes up to 1m longer"));
+        let seen =
+            |requests| sensitivity(&planned, Figures { requests, ..Figures::default() }).unwrap();
+        assert!(
+            seen(60_000).starts_with(
+                "At 1000 requests a second, the first bake finds a release that fails"
+            )
+        );
+        assert!(
+            seen(2400).starts_with("At 40 requests a second, the first bake takes up to 1m longer")
+        );
         assert!(seen(10).starts_with("At 10 requests a minute, the first bake will not be judged"));
     }
 }

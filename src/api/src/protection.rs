@@ -60,7 +60,15 @@ pub struct FreezeWindowView {
 
 impl From<FreezeWindow> for FreezeWindowView {
     fn from(FreezeWindow { name, from, until, time_zone, period, is_open }: FreezeWindow) -> Self {
-        Self { name, from, until, time_zone, begins_at: period.from.0, ends_at: period.until.0, active: is_open }
+        Self {
+            name,
+            from,
+            until,
+            time_zone,
+            begins_at: period.from.0,
+            ends_at: period.until.0,
+            active: is_open,
+        }
     }
 }
 
@@ -107,9 +115,15 @@ impl FlagView {
                 environment: set.values.environment.to_string(),
                 boolean: flag.is_boolean(),
                 summary: flag.to_string(),
-                variants: flag.shares.iter().map(|(variant, share)| (variant.clone(), share.to_string())).collect(),
+                variants: flag
+                    .shares
+                    .iter()
+                    .map(|(variant, share)| (variant.clone(), share.to_string()))
+                    .collect(),
                 users: flag.users.clone(),
-                undo: last.map(|(_, before)| before.as_ref().map_or("absent".to_owned(), ToString::to_string)),
+                undo: last.map(|(_, before)| {
+                    before.as_ref().map_or("absent".to_owned(), ToString::to_string)
+                }),
                 by: set.changed.get(name).map(|(by, _)| by.to_string()),
                 changed_at: set.changed.get(name).map(|(_, at)| at.0),
             }

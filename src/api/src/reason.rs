@@ -1,4 +1,5 @@
-//! Sentences for people, made of the typed reasons of the rules. Pure: reads no state. Waves are numbered from 1 for people.
+//! Sentences for people, made of the typed reasons of the rules. Pure: reads no state. Waves are
+//! numbered from 1 for people.
 
 use super::judgment::{self, Compared};
 use swell_model::{
@@ -9,8 +10,8 @@ use swell_model::{
     protection::Promotion,
     release::REF_MOVED,
     rollout::{
-        BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason, Rollout, RolloutHead, StartReason,
-        TargetSample, WaitReason,
+        BlockReason, EndReason, Evidence, FailureCause, PauseReason, RollbackReason, Rollout,
+        RolloutHead, StartReason, TargetSample, WaitReason,
     },
     units::Millis,
 };
@@ -33,7 +34,8 @@ pub fn targets(sample: &TargetSample) -> String {
     }
 }
 
-/// What a rollout waits for, in a phrase that goes on after "waits for". For a blocked one, the clause of [`block`].
+/// What a rollout waits for, in a phrase that goes on after "waits for". For a blocked one, the
+/// clause of [`block`].
 pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
     match reason {
         WaitReason::Blocked(blocked) => block(blocked),
@@ -42,17 +44,30 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
         WaitReason::Paused { by, reason: PauseReason::Requested(text) } => {
             with_text(format!("somebody to resume it; paused by {}", by.name), text.as_deref())
         }
-        WaitReason::Paused { reason: PauseReason::Irreversible(reason @ Evidence::UnavailabilityExhausted { .. }), .. } => {
-            format!("somebody to {REPAIR_OR_ABORT}: {}; the release is irreversible", evidence(reason, compared))
+        WaitReason::Paused {
+            reason: PauseReason::Irreversible(reason @ Evidence::UnavailabilityExhausted { .. }),
+            ..
+        } => {
+            format!(
+                "somebody to {REPAIR_OR_ABORT}: {}; the release is irreversible",
+                evidence(reason, compared)
+            )
         }
         WaitReason::Paused { reason: PauseReason::Irreversible(reason), .. } => {
-            format!("somebody to promote or abort it: {}; the release is irreversible", evidence(reason, compared))
+            format!(
+                "somebody to promote or abort it: {}; the release is irreversible",
+                evidence(reason, compared)
+            )
         }
-        WaitReason::Paused { reason, .. } => format!("a person: {}", pause(reason, compared).unwrap_or_default()),
+        WaitReason::Paused { reason, .. } => {
+            format!("a person: {}", pause(reason, compared).unwrap_or_default())
+        }
         WaitReason::Task { run, name, earlier: Some(earlier), .. } => {
             format!("{earlier}, an earlier migration, to end before {name} ({run}) can start")
         }
-        WaitReason::Task { run, name, target: None, .. } => format!("a connected target that can run the task {name} ({run})"),
+        WaitReason::Task { run, name, target: None, .. } => {
+            format!("a connected target that can run the task {name} ({run})")
+        }
         WaitReason::Task { run, name, state, target: Some(target), .. } => {
             format!("the task {name} ({run}), which is {} on {target}", state.name())
         }
@@ -77,16 +92,30 @@ pub fn wait(reason: &WaitReason, compared: &Compared) -> String {
             format!("other targets to be available again before {} can change", targets(sample))
         }
         WaitReason::Connection { targets: sample } => format!("{} to connect", targets(sample)),
-        WaitReason::Reconnection { targets: sample } => format!("{} to connect again or to be lost", targets(sample)),
-        WaitReason::HealthyTargetsLost { targets: sample } => {
-            format!("{} to connect again: healthy at first and now lost; {PROMOTE_OR_ABORT}", targets(sample))
+        WaitReason::Reconnection { targets: sample } => {
+            format!("{} to connect again or to be lost", targets(sample))
         }
-        WaitReason::NoTargetsLeft { wave } => format!("a person: wave {} has no targets left; {PROMOTE_OR_ABORT}", wave + 1),
+        WaitReason::HealthyTargetsLost { targets: sample } => {
+            format!(
+                "{} to connect again: healthy at first and now lost; {PROMOTE_OR_ABORT}",
+                targets(sample)
+            )
+        }
+        WaitReason::NoTargetsLeft { wave } => {
+            format!("a person: wave {} has no targets left; {PROMOTE_OR_ABORT}", wave + 1)
+        }
         WaitReason::NoTargetsConnected { wave } => {
-            format!("a target to connect: wave {} has no connected targets; {PROMOTE_OR_ABORT}", wave + 1)
+            format!(
+                "a target to connect: wave {} has no connected targets; {PROMOTE_OR_ABORT}",
+                wave + 1
+            )
         }
         WaitReason::NoTargetsHealthy { wave, targets: sample } => {
-            format!("{} to become healthy: wave {} has no healthy targets; {PROMOTE_OR_ABORT}", targets(sample), wave + 1)
+            format!(
+                "{} to become healthy: wave {} has no healthy targets; {PROMOTE_OR_ABORT}",
+                targets(sample),
+                wave + 1
+            )
         }
         WaitReason::Restoration { targets: sample } => format!("{} to go back", targets(sample)),
     }
@@ -101,33 +130,50 @@ pub fn failed(rollout: &RolloutHead) -> String {
 
 /// Names the `stuck` targets, which could not go back, and then why they had to.
 pub fn not_restored(rollout: &RolloutHead, stuck: &TargetSample) -> String {
-    let cause = rollout.rollback_reason.as_ref().map(|reason| rollback(reason, &Compared::of(rollout)));
+    let cause =
+        rollout.rollback_reason.as_ref().map(|reason| rollback(reason, &Compared::of(rollout)));
     let cause = cause.map(|cause| format!("; reason of the rollback: {cause}"));
     format!("{} could not go back{}", targets(stuck), cause.unwrap_or_default())
 }
 
 /// What to do about targets that could not go back: what the first of them reported, if one did.
 pub fn not_restored_hint(rollout: &Rollout) -> String {
-    match rollout.failures.iter().find(|failed| failed.reverting && rollout.sets.restore_failed.contains(failed.target)) {
+    match rollout
+        .failures
+        .iter()
+        .find(|failed| failed.reverting && rollout.sets.restore_failed.contains(failed.target))
+    {
         Some(failed) => failed.failure.hint.clone(),
-        None => format!("see which targets are not healthy now with `swell why {}`", rollout.pipeline),
+        None => {
+            format!("see which targets are not healthy now with `swell why {}`", rollout.pipeline)
+        }
     }
 }
 
-/// Renders the reason why an attempt is lost. `runner` is the subject of the sentence, such as `runner r1`.
+/// Renders the reason why an attempt is lost. `runner` is the subject of the sentence, such as
+/// `runner r1`.
 pub fn loss(reason: &LossReason, runner: &str) -> String {
     match reason {
-        LossReason::NotAcknowledged => format!("{runner} did not acknowledge the attempt within {ACKNOWLEDGE_WITHIN}"),
+        LossReason::NotAcknowledged => {
+            format!("{runner} did not acknowledge the attempt within {ACKNOWLEDGE_WITHIN}")
+        }
         LossReason::NotOnRunner => format!("{runner} no longer has the attempt"),
-        LossReason::RunnerSilent => format!("{runner} has been silent for more than {RUNNER_GRACE}"),
-        LossReason::NeedsMore(_) => "its pipeline file asks for more CPU or memory than it was scheduled for".to_owned(),
+        LossReason::RunnerSilent => {
+            format!("{runner} has been silent for more than {RUNNER_GRACE}")
+        }
+        LossReason::NeedsMore(_) => {
+            "its pipeline file asks for more CPU or memory than it was scheduled for".to_owned()
+        }
         LossReason::Reported(text) => text.clone(),
     }
 }
 
 /// What a subject waits for whose actor keeps failing.
 pub fn actor_failure(failure: &ActorFailure) -> String {
-    format!("the leading server, where its controller keeps failing and is restarted: {}", failure.why)
+    format!(
+        "the leading server, where its controller keeps failing and is restarted: {}",
+        failure.why
+    )
 }
 
 /// Why a rollout has not begun.
@@ -145,7 +191,11 @@ pub fn block(reason: &BlockReason) -> String {
             format!("the release must be healthy in {from} for {healthy_for} first")
         }
         BlockReason::Approval { missing, approvers, is_pusher_known } => {
-            let count = if *missing == 1 { "an approval".to_owned() } else { format!("{missing} approvals") };
+            let count = if *missing == 1 {
+                "an approval".to_owned()
+            } else {
+                format!("{missing} approvals")
+            };
             let by = match approvers {
                 None => " by somebody who did not push the release or ask for it".to_owned(),
                 Some(names) if names.len() < *missing as usize => {
@@ -153,11 +203,17 @@ pub fn block(reason: &BlockReason) -> String {
                 }
                 Some(names) => format!(" by {}", names.join(" or ")),
             };
-            let why = if *is_pusher_known { "" } else { "; one more than usual is needed, because the pusher is not known" };
+            let why = if *is_pusher_known {
+                ""
+            } else {
+                "; one more than usual is needed, because the pusher is not known"
+            };
             format!("it needs {count}{by}{why}")
         }
         BlockReason::Planning => "it waits for its plan".to_owned(),
-        BlockReason::Frozen(freeze) => with_text(format!("the environment is frozen by {}", freeze.by.name), Some(&freeze.why)),
+        BlockReason::Frozen(freeze) => {
+            with_text(format!("the environment is frozen by {}", freeze.by.name), Some(&freeze.why))
+        }
     }
 }
 
@@ -174,23 +230,37 @@ pub fn pause(reason: &PauseReason, compared: &Compared) -> Option<String> {
     match reason {
         PauseReason::Requested(text) => text.clone(),
         PauseReason::Irreversible(reason) => {
-            let way_out =
-                if matches!(reason, Evidence::UnavailabilityExhausted { .. }) { REPAIR_OR_ABORT } else { PROMOTE_OR_ABORT };
+            let way_out = if matches!(reason, Evidence::UnavailabilityExhausted { .. }) {
+                REPAIR_OR_ABORT
+            } else {
+                PROMOTE_OR_ABORT
+            };
             Some(format!("{}; the release is irreversible: {way_out}", evidence(reason, compared)))
         }
         PauseReason::Suspect(reason) => {
             let is_split = compared.settings.is_none_or(|settings| settings.unsplit.is_none());
-            let traffic = if is_split { format!("; {} has all traffic for now", compared.old) } else { String::new() };
+            let traffic = if is_split {
+                format!("; {} has all traffic for now", compared.old)
+            } else {
+                String::new()
+            };
             Some(format!("{}{traffic}; {AFTER_A_CHECK}", evidence(reason, compared)))
         }
-        PauseReason::Inconclusive(reason) => Some(format!("{}; {AFTER_A_CHECK}", evidence(reason, compared))),
+        PauseReason::Inconclusive(reason) => {
+            Some(format!("{}; {AFTER_A_CHECK}", evidence(reason, compared)))
+        }
     }
 }
 
-/// Why a rollout was asked for, went back or ended: the last of these that is known. None where nobody gave a reason.
+/// Why a rollout was asked for, went back or ended: the last of these that is known. None where
+/// nobody gave a reason.
 pub fn why(rollout: &RolloutHead) -> Option<String> {
     let compared = &Compared::of(rollout);
-    let ended = rollout.end_reason.as_ref().filter(|_| rollout.rollback_reason.is_none()).map(|reason| end(reason, compared));
+    let ended = rollout
+        .end_reason
+        .as_ref()
+        .filter(|_| rollout.rollback_reason.is_none())
+        .map(|reason| end(reason, compared));
     let started = match &rollout.start_reason {
         StartReason::Requested(text) => text.clone(),
         StartReason::Branch(branch) => Some(format!("{branch} deploys by itself")),
@@ -205,7 +275,11 @@ pub fn verdict_hint(rollout: &RolloutHead) -> Option<String> {
         (Some(RollbackReason::Verdict { evidence, .. }), _)
         | (
             None,
-            Some(PauseReason::Irreversible(evidence) | PauseReason::Suspect(evidence) | PauseReason::Inconclusive(evidence)),
+            Some(
+                PauseReason::Irreversible(evidence)
+                | PauseReason::Suspect(evidence)
+                | PauseReason::Inconclusive(evidence),
+            ),
         ) => judgment::hint(evidence, rollout),
         _ => None,
     }
@@ -215,15 +289,21 @@ pub fn verdict_hint(rollout: &RolloutHead) -> Option<String> {
 pub fn rollback(reason: &RollbackReason, compared: &Compared) -> String {
     match reason {
         RollbackReason::Verdict { evidence: reason, .. } => evidence(reason, compared),
-        RollbackReason::Aborted { by, why } => why.clone().unwrap_or_else(|| format!("aborted by {}", by.name)),
-        RollbackReason::Requested { by, why } => why.clone().unwrap_or_else(|| format!("rolled back by {}", by.name)),
+        RollbackReason::Aborted { by, why } => {
+            why.clone().unwrap_or_else(|| format!("aborted by {}", by.name))
+        }
+        RollbackReason::Requested { by, why } => {
+            why.clone().unwrap_or_else(|| format!("rolled back by {}", by.name))
+        }
     }
 }
 
 /// Renders the reason why a rollout ended in another state than Deployed.
 pub fn end(reason: &EndReason, compared: &Compared) -> String {
     match reason {
-        EndReason::Aborted { by, why } => why.clone().unwrap_or_else(|| format!("aborted by {}", by.name)),
+        EndReason::Aborted { by, why } => {
+            why.clone().unwrap_or_else(|| format!("aborted by {}", by.name))
+        }
         EndReason::Superseded { by } => format!("{by} took its place in the queue"),
         EndReason::Rejected(rejection) => rejection.to_string(),
         EndReason::Preempted { by, why: Some(why) } => format!("{by} rolls back: {why}"),
@@ -231,7 +311,9 @@ pub fn end(reason: &EndReason, compared: &Compared) -> String {
         EndReason::NothingChanged => "no target was changed".to_owned(),
         EndReason::Restored { unreachable: 0 } => "every changed target is back".to_owned(),
         EndReason::Restored { unreachable } => {
-            format!("every changed target is back but {unreachable} unreachable ones, which converge when they return")
+            format!(
+                "every changed target is back but {unreachable} unreachable ones, which converge when they return"
+            )
         }
         EndReason::NotRestored { targets } => format!("{targets} targets could not go back"),
         EndReason::Verdict { evidence: reason, .. } => evidence(reason, compared),
@@ -242,7 +324,8 @@ pub fn end(reason: &EndReason, compared: &Compared) -> String {
 pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
     match evidence {
         Evidence::Converged { healthy, failed, down_before, left_out } => {
-            let mut text = format!("{healthy} of {} targets are healthy", healthy + failed + down_before);
+            let mut text =
+                format!("{healthy} of {} targets are healthy", healthy + failed + down_before);
             if *down_before > 0 {
                 text += &format!("; {down_before} already down before");
             }
@@ -258,23 +341,43 @@ pub fn evidence(evidence: &Evidence, compared: &Compared) -> String {
             format!("{} failed{}", targets(failed), because(cause.as_ref()))
         }
         Evidence::TooManyFailures { failed, max_failures, cause } => {
-            format!("{} failed, and at most {max_failures} may{}", targets(failed), because(cause.as_ref()))
+            format!(
+                "{} failed, and at most {max_failures} may{}",
+                targets(failed),
+                because(cause.as_ref())
+            )
         }
         Evidence::NoneHealthy { failed, cause } => {
-            format!("{} failed, and no target of this wave is healthy{}", targets(failed), because(cause.as_ref()))
+            format!(
+                "{} failed, and no target of this wave is healthy{}",
+                targets(failed),
+                because(cause.as_ref())
+            )
         }
         Evidence::UnavailabilityExhausted { unchanged, unavailable } => {
-            format!("{} cannot be changed: {} use up what may be unavailable at once", targets(unchanged), targets(unavailable))
+            format!(
+                "{} cannot be changed: {} use up what may be unavailable at once",
+                targets(unchanged),
+                targets(unavailable)
+            )
         }
-        Evidence::Promoted { by, why } => why.clone().unwrap_or_else(|| format!("promoted by {}", by.name)),
-        Evidence::Task { run: Some(run), name, exit: Some(exit) } => format!("the task {name} ({run}) {exit}"),
+        Evidence::Promoted { by, why } => {
+            why.clone().unwrap_or_else(|| format!("promoted by {}", by.name))
+        }
+        Evidence::Task { run: Some(run), name, exit: Some(exit) } => {
+            format!("the task {name} ({run}) {exit}")
+        }
         Evidence::Task { .. } => "the migration of this build has run here before".to_owned(),
         Evidence::Traffic(traffic) => judgment::traffic(traffic, compared),
         Evidence::Fuse(fuse) => judgment::fuse(fuse, compared),
         Evidence::GatewaysSilent { names, count } => judgment::silent_gateways(names, *count),
-        Evidence::Http { path, requests, failed, success, last_failure } => {
-            judgment::http(path, (*failed, *requests), *success, last_failure.as_deref(), &compared.new)
-        }
+        Evidence::Http { path, requests, failed, success, last_failure } => judgment::http(
+            path,
+            (*failed, *requests),
+            *success,
+            last_failure.as_deref(),
+            &compared.new,
+        ),
         Evidence::Query { query, result } => judgment::query(query, result, compared),
     }
 }
@@ -287,7 +390,9 @@ pub(crate) fn rounded(deadline: Millis) -> Millis {
 fn because(cause: Option<&FailureCause>) -> String {
     match cause {
         Some(FailureCause::Reported(text)) => format!(": {text}"),
-        Some(FailureCause::Deadline(deadline)) => format!(": not healthy within {}", rounded(*deadline)),
+        Some(FailureCause::Deadline(deadline)) => {
+            format!(": not healthy within {}", rounded(*deadline))
+        }
         None => String::new(),
     }
 }
@@ -295,19 +400,36 @@ fn because(cause: Option<&FailureCause>) -> String {
 /// Renders what happened to instances and targets, such as `shop/web: exit 7, restart 37`.
 fn fleet_sentence(event: &Event) -> Option<String> {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
-    let (pipeline, targets, why) = (data(DataKey::Pipeline), data(DataKey::Targets), event.why.as_deref());
-    let service =
-        || event.data.get(&DataKey::Service).map_or_else(|| pipeline.to_owned(), |service| format!("{pipeline}/{service}"));
+    let (pipeline, targets, why) =
+        (data(DataKey::Pipeline), data(DataKey::Targets), event.why.as_deref());
+    let service = || {
+        event
+            .data
+            .get(&DataKey::Service)
+            .map_or_else(|| pipeline.to_owned(), |service| format!("{pipeline}/{service}"))
+    };
     Some(match event.kind {
         EventKind::InstanceFailed => format!("{}: {}", service(), why.unwrap_or("not healthy")),
-        EventKind::InstanceRestarted => format!("{}: {}, restart {}", service(), why.unwrap_or("ended"), data(DataKey::Restarts)),
+        EventKind::InstanceRestarted => format!(
+            "{}: {}, restart {}",
+            service(),
+            why.unwrap_or("ended"),
+            data(DataKey::Restarts)
+        ),
         EventKind::InstanceRecovered => format!("{}: healthy again", service()),
         EventKind::FleetInstancesChanged => {
-            let [failed, restarted, recovered] = [DataKey::Failed, DataKey::Restarts, DataKey::Healthy].map(data);
-            format!("further instances: {failed} failed, {restarted} restarted, {recovered} recovered")
+            let [failed, restarted, recovered] =
+                [DataKey::Failed, DataKey::Restarts, DataKey::Healthy].map(data);
+            format!(
+                "further instances: {failed} failed, {restarted} restarted, {recovered} recovered"
+            )
         }
         EventKind::FleetPresenceChanged => {
-            format!("{} connected, {} disconnected", data(DataKey::Connected), data(DataKey::Disconnected))
+            format!(
+                "{} connected, {} disconnected",
+                data(DataKey::Connected),
+                data(DataKey::Disconnected)
+            )
         }
         EventKind::FleetLostTargetsChanged => match data(DataKey::Lost) {
             "0" => format!("{} no longer lost: {targets}", data(DataKey::Returned)),
@@ -334,20 +456,32 @@ fn event_sentence(event: &Event) -> Option<String> {
         EventKind::BuildSuperseded => format!("{} is newer", data(DataKey::Build)),
         EventKind::ReleaseDeploySkipped if data(DataKey::Reason) == REF_MOVED => {
             let commit = data(DataKey::Commit).get(..12).unwrap_or_default();
-            format!("{} is at {commit} by now: deploy the release by hand if it is meant", data(DataKey::Ref))
+            format!(
+                "{} is at {commit} by now: deploy the release by hand if it is meant",
+                data(DataKey::Ref)
+            )
         }
-        EventKind::ReleaseDeploySkipped if data(DataKey::Reason) == SkipReason::RefDeleted.name() => {
-            format!("{} was deleted, or the source changed: deploy the release by hand if it is meant", data(DataKey::Ref))
+        EventKind::ReleaseDeploySkipped
+            if data(DataKey::Reason) == SkipReason::RefDeleted.name() =>
+        {
+            format!(
+                "{} was deleted, or the source changed: deploy the release by hand if it is meant",
+                data(DataKey::Ref)
+            )
         }
-        EventKind::RolloutRolledBack if data(DataKey::Reason) == "restored" => {
-            end(&EndReason::Restored { unreachable: data(DataKey::Unreachable).parse().ok()? }, &Compared::default())
+        EventKind::RolloutRolledBack if data(DataKey::Reason) == "restored" => end(
+            &EndReason::Restored { unreachable: data(DataKey::Unreachable).parse().ok()? },
+            &Compared::default(),
+        ),
+        EventKind::PipelinePushSkipped => {
+            super::skipped_push::why(SkipReason::named(data(DataKey::Reason))?).to_owned()
         }
-        EventKind::PipelinePushSkipped => super::skipped_push::why(SkipReason::named(data(DataKey::Reason))?).to_owned(),
         _ => loss(&LossReason::named(data(DataKey::Reason))?, "the runner"),
     })
 }
 
-/// Why something happened: the coded reason of an event with its numbers, and what a person or an agent wrote.
+/// Why something happened: the coded reason of an event with its numbers, and what a person or an
+/// agent wrote.
 pub fn event_why(event: &Event) -> Option<String> {
     if let Some(rejection) = &event.rejection {
         return Some(format!("{rejection}: {}", rejection.hint()));
@@ -360,9 +494,17 @@ pub fn event_why(event: &Event) -> Option<String> {
         return Some(sentence);
     }
     let Some(code) = event.data.get(&DataKey::Reason) else { return event.why.clone() };
-    let numbers =
-        [DataKey::Healthy, DataKey::Failed, DataKey::MaxFailures, DataKey::Changed, DataKey::Unreachable, DataKey::Targets];
-    let known = numbers.iter().filter_map(|key| Some(format!("{} {}", key.as_str().replace('_', " "), event.data.get(key)?)));
+    let numbers = [
+        DataKey::Healthy,
+        DataKey::Failed,
+        DataKey::MaxFailures,
+        DataKey::Changed,
+        DataKey::Unreachable,
+        DataKey::Targets,
+    ];
+    let known = numbers.iter().filter_map(|key| {
+        Some(format!("{} {}", key.as_str().replace('_', " "), event.data.get(key)?))
+    });
     let known: Vec<String> = known.collect();
     let mut text = code.replace('-', " ");
     if !known.is_empty() {
@@ -404,24 +546,46 @@ mod tests {
             previous: Digest::default(),
         };
         let note = |kind, reason| event_why(&event(kind, reason)).unwrap_or_default();
-        assert_eq!(note(EventKind::PipelinePushSkipped, SkipReason::RefDeleted.name()), "the ref was deleted");
-        assert_eq!(note(EventKind::BuildAttemptLost, LossReason::NotOnRunner.name()), "the runner no longer has the attempt");
+        assert_eq!(
+            note(EventKind::PipelinePushSkipped, SkipReason::RefDeleted.name()),
+            "the ref was deleted"
+        );
+        assert_eq!(
+            note(EventKind::BuildAttemptLost, LossReason::NotOnRunner.name()),
+            "the runner no longer has the attempt"
+        );
         assert_eq!(note(EventKind::RolloutPaused, "none-healthy"), "none healthy");
-        assert_eq!(note(EventKind::RolloutGateJudged, "not-judged"), "not judged: 0 requests reached the new release");
-        assert!(note(EventKind::ReleaseDeploySkipped, REF_MOVED).contains("deploy the release by hand"));
-        assert!(note(EventKind::ReleaseDeploySkipped, SkipReason::RefDeleted.name()).contains("was deleted"));
+        assert_eq!(
+            note(EventKind::RolloutGateJudged, "not-judged"),
+            "not judged: 0 requests reached the new release"
+        );
+        assert!(
+            note(EventKind::ReleaseDeploySkipped, REF_MOVED).contains("deploy the release by hand")
+        );
+        assert!(
+            note(EventKind::ReleaseDeploySkipped, SkipReason::RefDeleted.name())
+                .contains("was deleted")
+        );
         let frozen = Rejection::Frozen(Subject::Environment("production".parse().expect("a name")));
-        let refused = Event { rejection: Some(Box::new(frozen)), ..event(EventKind::RolloutCanceled, "rejected") };
+        let refused = Event {
+            rejection: Some(Box::new(frozen)),
+            ..event(EventKind::RolloutCanceled, "rejected")
+        };
         assert_eq!(
             event_why(&refused).as_deref(),
-            Some("environment/production is frozen: wait, or unfreeze it: `swell env unfreeze production`")
+            Some(
+                "environment/production is frozen: wait, or unfreeze it: `swell env unfreeze production`"
+            )
         );
     }
 
     #[test]
     fn waits_and_evidence_are_plain_sentences() {
         let compared = &Compared::default();
-        let sample = TargetSample { names: ["web-1", "web-2"].map(|name| name.parse().expect("a name")).to_vec(), count: 9 };
+        let sample = TargetSample {
+            names: ["web-1", "web-2"].map(|name| name.parse().expect("a name")).to_vec(),
+            count: 9,
+        };
         assert_eq!(targets(&sample), "web-1, web-2 and 7 more");
         assert_eq!(
             wait(&WaitReason::NoTargetsLeft { wave: 1 }, compared),
@@ -429,14 +593,25 @@ mod tests {
         );
         let cause = Some(FailureCause::Deadline(Millis::from_secs(90)));
         assert_eq!(
-            evidence(&Evidence::TooManyFailures { failed: sample, max_failures: 2, cause }, compared),
+            evidence(
+                &Evidence::TooManyFailures { failed: sample, max_failures: 2, cause },
+                compared
+            ),
             "web-1, web-2 and 7 more failed, and at most 2 may: not healthy within 1m30s"
         );
         let (ada, lunch) = (Principal::new(Role::Developer, "ada"), Some("lunch".to_owned()));
-        let paused = |text| wait(&WaitReason::Paused { by: ada.clone(), reason: PauseReason::Requested(text) }, compared);
+        let paused = |text| {
+            wait(
+                &WaitReason::Paused { by: ada.clone(), reason: PauseReason::Requested(text) },
+                compared,
+            )
+        };
         assert_eq!(paused(lunch), "somebody to resume it; paused by ada: lunch");
         assert_eq!(paused(None), "somebody to resume it; paused by ada");
-        assert_eq!(end(&EndReason::Aborted { by: ada.clone(), why: None }, compared), "aborted by ada");
+        assert_eq!(
+            end(&EndReason::Aborted { by: ada.clone(), why: None }, compared),
+            "aborted by ada"
+        );
         let evidence_ = Evidence::Converged { healthy: 4, failed: 1, down_before: 1, left_out: 2 };
         assert_eq!(
             evidence(&evidence_, compared),

@@ -1,4 +1,5 @@
-//! The API's view of a rollout: waves with the states of their targets, gate, reason for waiting, verdicts and failures.
+//! The API's view of a rollout: waves with the states of their targets, gate, reason for waiting,
+//! verdicts and failures.
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
@@ -24,8 +25,9 @@ use swell_model::{
     protection::rules::approvals_missing,
     release::{Release, release_key},
     rollout::{
-        Deployment, Evidence, FailedTarget, Gate, Purpose, Rollout, RolloutCounts, RolloutHead, RolloutState, SplitPhase,
-        TrafficEvidence, Verdict, VerdictRecord, WaveStatus, deployment_key,
+        Deployment, Evidence, FailedTarget, Gate, Purpose, Rollout, RolloutCounts, RolloutHead,
+        RolloutState, SplitPhase, TrafficEvidence, Verdict, VerdictRecord, WaveStatus,
+        deployment_key,
         plan::{Timing, least_duration, least_rollback_duration},
     },
     tables::{ReadTables, TablesError, key},
@@ -58,11 +60,13 @@ pub struct RolloutView {
     pub state: RolloutState,
     /// Whether the state is final.
     pub ended: bool,
-    /// What it waits for; a clause that says what blocks it while it is `blocked`. Null after any end but `failed`.
+    /// What it waits for; a clause that says what blocks it while it is `blocked`. Null after any
+    /// end but `failed`.
     pub waits_for: Option<String>,
     /// Stable code of the reason why it waits, such as `convergence`, `paused` or `frozen`.
     pub wait_code: Option<String>,
-    /// Whether it waits for a person to resume, promote or abort it. Always true once it has `failed`, also after a repair.
+    /// Whether it waits for a person to resume, promote or abort it. Always true once it has
+    /// `failed`, also after a repair.
     pub needs_person: bool,
     /// Sentence that says what happens next by itself; null if nothing does.
     pub next_step: Option<String>,
@@ -72,9 +76,11 @@ pub struct RolloutView {
     pub total: u32,
     /// Targets by state.
     pub counts: Counts,
-    /// Present health of the environment, while the release that it deployed is the stable one; null in lists.
+    /// Present health of the environment, while the release that it deployed is the stable one;
+    /// null in lists.
     pub health: Option<HealthView>,
-    /// A sentence for each revoked version of a secret that the current one replaces; empty in lists.
+    /// A sentence for each revoked version of a secret that the current one replaces; empty in
+    /// lists.
     pub replaced_secrets: Vec<String>,
     /// Whether the release is quarantined in the environment now; null in lists.
     pub quarantined: Option<bool>,
@@ -100,7 +106,8 @@ pub struct RolloutView {
     pub verdicts: Vec<VerdictView>,
     /// First failures of targets; empty in lists.
     pub failures: Vec<FailedTargetView>,
-    /// Up to ten targets that are being changed and are not healthy yet, the longest silent first; empty in lists.
+    /// Up to ten targets that are being changed and are not healthy yet, the longest silent first;
+    /// empty in lists.
     pub slowest: Vec<SlowTargetView>,
     /// Number of targets that may be unavailable at once.
     pub max_unavailable: u32,
@@ -159,7 +166,8 @@ pub struct PauseView {
     pub at: u64,
 }
 
-/// Targets by state. A target counts in one of `waiting`, `changing`, `healthy`, `failed`, `reverting`, `restored`.
+/// Targets by state. A target counts in one of `waiting`, `changing`, `healthy`, `failed`,
+/// `reverting`, `restored`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Counts {
     /// Not changed yet.
@@ -222,7 +230,8 @@ impl Counts {
 pub struct GateView {
     /// Kind of the gate.
     pub gate: GateKind,
-    /// Time at this gate as last recorded: whenever it has grown by 5 s and by a tenth, while a bake or deadline runs.
+    /// Time at this gate as last recorded: whenever it has grown by 5 s and by a tenth, while a
+    /// bake or deadline runs.
     pub elapsed_ms: u64,
     /// Bake time, or time allowed to become healthy; 0 for a check.
     pub limit_ms: u64,
@@ -272,25 +281,34 @@ pub struct VerdictView {
 
 impl RolloutView {
     /// The rollout with its waves, failures and timing.
-    pub fn full<T: ReadTables>(tables: &T, rollout: &Rollout, wait: Option<RolloutWait>) -> Result<Self, TablesError> {
+    pub fn full<T: ReadTables>(
+        tables: &T,
+        rollout: &Rollout,
+        wait: Option<RolloutWait>,
+    ) -> Result<Self, TablesError> {
         let mut view = Self::brief(rollout, wait);
         view.health = HealthView::after(tables, rollout)?;
         view.replaced_secrets = super::secret::replaced_secrets(tables, rollout)?;
-        let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+        let deployment: Option<Deployment> =
+            tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
         view.add_split(rollout, deployment.as_ref());
         // Other rollouts may have ended while this one waited.
-        if let Some(deployment) = deployment.as_ref().filter(|_| rollout.state == RolloutState::Blocked) {
+        if let Some(deployment) =
+            deployment.as_ref().filter(|_| rollout.state == RolloutState::Blocked)
+        {
             view.stable = deployment.stable.as_ref().map(ToString::to_string);
         }
-        view.quarantined = Some(deployment.is_some_and(|deployment| deployment.is_quarantined(&rollout.release)));
+        view.quarantined =
+            Some(deployment.is_some_and(|deployment| deployment.is_quarantined(&rollout.release)));
         for number in 0..rollout.plan.waves.len() as u32 {
             view.waves.push(wave(tables, rollout, number)?);
         }
         for kept in &rollout.failures {
             view.failures.push(failed_target(tables, kept)?);
         }
-        if let Some(environment) =
-            tables.get::<Environment>(&key(rollout.environment.as_str()))?.filter(|_| rollout.state == RolloutState::Blocked)
+        if let Some(environment) = tables
+            .get::<Environment>(&key(rollout.environment.as_str()))?
+            .filter(|_| rollout.state == RolloutState::Blocked)
         {
             view.approvals_missing = approvals_missing(&environment.policy.protection, rollout);
         }
@@ -301,9 +319,17 @@ impl RolloutView {
             .flat_map(|wave| &wave.steps)
             .any(|step| step.checks.iter().chain([&step.gate]).any(|gate| gate.is_task()))
         {
-            for (id, _) in TaskHistory::load(tables, &rollout.pipeline, &rollout.environment)?.runs.iter().rev() {
-                view.tasks
-                    .extend(tables.get::<TaskRun>(&key(id.0))?.filter(|run| run.rollout() == Some(rollout.id)).map(Into::into));
+            for (id, _) in TaskHistory::load(tables, &rollout.pipeline, &rollout.environment)?
+                .runs
+                .iter()
+                .rev()
+            {
+                view.tasks.extend(
+                    tables
+                        .get::<TaskRun>(&key(id.0))?
+                        .filter(|run| run.rollout() == Some(rollout.id))
+                        .map(Into::into),
+                );
             }
         }
         view.slowest = slowest(tables, rollout)?;
@@ -321,7 +347,9 @@ impl RolloutView {
 
     /// Adds where the traffic of `deployment` goes, as far as that is the doing of `rollout`.
     pub fn add_split(&mut self, rollout: &RolloutHead, deployment: Option<&Deployment>) {
-        let Some((deployment, split)) = deployment.and_then(|deployment| Some((deployment, deployment.split.as_ref()?))) else {
+        let Some((deployment, split)) =
+            deployment.and_then(|deployment| Some((deployment, deployment.split.as_ref()?)))
+        else {
             return;
         };
         let shown = SplitView::present(deployment).filter(|_| split.rollout == rollout.id);
@@ -334,16 +362,22 @@ impl RolloutView {
     /// Adds what gateways have measured in the present bake.
     pub fn add_figures(&mut self, rollout: &RolloutHead, measured: Option<&TrafficEvidence>) {
         if let Some((traffic, measured)) = self.traffic.as_mut().zip(measured) {
-            (traffic.new, traffic.old) = Some(ArmView::both(&measured.assessment, &Compared::of(rollout))).unzip();
+            (traffic.new, traffic.old) =
+                Some(ArmView::both(&measured.assessment, &Compared::of(rollout))).unzip();
         }
     }
 
-    /// The rollout without waves, failures and timing. Looks at none of its targets: see [`Rollout::without_targets`].
+    /// The rollout without waves, failures and timing. Looks at none of its targets: see
+    /// [`Rollout::without_targets`].
     pub fn brief(rollout: &Rollout, wait: Option<RolloutWait>) -> Self {
         let wait = Wait::of(rollout, wait);
         let needs_person = wait.as_ref().is_some_and(|wait| wait.needs_person);
         let at_gate = rollout.state.is_forward();
-        let limit = if rollout.gate == Gate::Convergence { rollout.settings.batch_deadline } else { rollout.step_duration() };
+        let limit = if rollout.gate == Gate::Convergence {
+            rollout.settings.batch_deadline
+        } else {
+            rollout.step_duration()
+        };
         let compared = &Compared::of(rollout);
         Self {
             id: rollout.id.to_string(),
@@ -375,7 +409,11 @@ impl RolloutView {
             not_judged: judgment::not_judged(rollout),
             traffic: None,
             traffic_returned: false,
-            gate: at_gate.then(|| GateView { gate: rollout.gate.into(), elapsed_ms: rollout.elapsed.0, limit_ms: limit.0 }),
+            gate: at_gate.then(|| GateView {
+                gate: rollout.gate.into(),
+                elapsed_ms: rollout.elapsed.0,
+                limit_ms: limit.0,
+            }),
             waves: Vec::new(),
             verdicts: rollout.verdicts.iter().map(|kept| verdict(kept, compared)).collect(),
             failures: Vec::new(),
@@ -410,23 +448,36 @@ struct Wait {
 }
 
 impl Wait {
-    /// What a rollout waits for that has not ended, or why a person must look after one that failed.
+    /// What a rollout waits for that has not ended, or why a person must look after one that
+    /// failed.
     fn of(rollout: &Rollout, wait: Option<RolloutWait>) -> Option<Self> {
         if rollout.state == RolloutState::Failed {
-            return Some(Self { text: reason::failed(rollout), code: "failed", needs_person: true });
+            return Some(Self {
+                text: reason::failed(rollout),
+                code: "failed",
+                needs_person: true,
+            });
         }
         Some(match wait? {
-            RolloutWait::Reason(wait) => {
-                Self { text: reason::wait(&wait, &Compared::of(rollout)), code: wait.code(), needs_person: wait.needs_person() }
-            }
-            RolloutWait::ActorFailing(failure) => {
-                Self { text: reason::actor_failure(&failure), code: "actor-failing", needs_person: false }
-            }
+            RolloutWait::Reason(wait) => Self {
+                text: reason::wait(&wait, &Compared::of(rollout)),
+                code: wait.code(),
+                needs_person: wait.needs_person(),
+            },
+            RolloutWait::ActorFailing(failure) => Self {
+                text: reason::actor_failure(&failure),
+                code: "actor-failing",
+                needs_person: false,
+            },
         })
     }
 }
 
-fn wave<T: ReadTables>(tables: &T, rollout: &Rollout, number: u32) -> Result<WaveView, TablesError> {
+fn wave<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    number: u32,
+) -> Result<WaveView, TablesError> {
     let planned = &rollout.plan.waves[number as usize];
     let counts = Counts::of(rollout, &planned.targets);
     let failed = &planned.targets & &rollout.sets.failed;
@@ -441,7 +492,10 @@ fn wave<T: ReadTables>(tables: &T, rollout: &Rollout, number: u32) -> Result<Wav
     })
 }
 
-fn slowest<T: ReadTables>(tables: &T, rollout: &Rollout) -> Result<Vec<SlowTargetView>, TablesError> {
+fn slowest<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+) -> Result<Vec<SlowTargetView>, TablesError> {
     if !rollout.state.is_forward() {
         return Ok(Vec::new());
     }
@@ -453,7 +507,9 @@ fn slowest<T: ReadTables>(tables: &T, rollout: &Rollout) -> Result<Vec<SlowTarge
         changing.push((target, last.map(|last| (last.at.0, last.report.progress)).unzip()));
     }
     changing.sort_by_key(|(_, (since, _))| *since);
-    let view = |(target, (since, progress))| Ok(SlowTargetView { target: name_of(tables, target)?, progress, since });
+    let view = |(target, (since, progress))| {
+        Ok(SlowTargetView { target: name_of(tables, target)?, progress, since })
+    };
     changing.into_iter().take(SLOWEST_MAX).map(view).collect()
 }
 
@@ -474,7 +530,10 @@ fn verdict(kept: &VerdictRecord, compared: &Compared) -> VerdictView {
     }
 }
 
-fn failed_target<T: ReadTables>(tables: &T, kept: &FailedTarget) -> Result<FailedTargetView, TablesError> {
+fn failed_target<T: ReadTables>(
+    tables: &T,
+    kept: &FailedTarget,
+) -> Result<FailedTargetView, TablesError> {
     Ok(FailedTargetView {
         target: name_of(tables, kept.target)?,
         reverting: kept.reverting,

@@ -29,11 +29,13 @@ pub struct SchedulingView {
     pub next_scheduled_at: Option<u64>,
 }
 
-/// Times at which a ref is built without a push. Such a build makes a release and deploys it nowhere.
+/// Times at which a ref is built without a push. Such a build makes a release and deploys it
+/// nowhere.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CronView {
-    /// Minute, hour, day, month and weekday as in a crontab, for admins optionally after the second. Empty: no more scheduled builds.
+    /// Minute, hour, day, month and weekday as in a crontab, for admins optionally after the
+    /// second. Empty: no more scheduled builds.
     pub expression: String,
     /// Name of a time zone, such as `Europe/Berlin`. Default: `UTC`.
     pub time_zone: Option<String>,
@@ -48,9 +50,9 @@ impl SchedulingView {
             hotfix: scheduling.hotfix.iter().cloned().collect(),
             background: scheduling.background.iter().cloned().collect(),
             runner_labels: scheduling.runner_labels.clone(),
-            next_scheduled_at: cron
-                .as_ref()
-                .and_then(|cron| next_time(&cron.expression, &cron.time_zone, cron_served_until.0).ok()),
+            next_scheduled_at: cron.as_ref().and_then(|cron| {
+                next_time(&cron.expression, &cron.time_zone, cron_served_until.0).ok()
+            }),
             cron: cron.clone().map(|Cron { expression, time_zone, git_ref }| CronView {
                 expression,
                 time_zone: Some(time_zone),
@@ -64,7 +66,8 @@ impl SchedulingView {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EditScheduling {
-    /// Branches that are built before all others. With `*` at the end, all that begin so. Takes an admin.
+    /// Branches that are built before all others. With `*` at the end, all that begin so. Takes an
+    /// admin.
     pub hotfix: Option<Vec<String>>,
     /// Branches that are built after all others. Takes an admin.
     pub background: Option<Vec<String>>,
@@ -75,10 +78,15 @@ pub struct EditScheduling {
 }
 
 impl EditScheduling {
-    /// Whether it bears on the builds of other pipelines, or on the runners that get this one's secrets.
+    /// Whether it bears on the builds of other pipelines, or on the runners that get this one's
+    /// secrets.
     pub fn needs_admin(&self) -> bool {
-        let has_seconds = self.cron.as_ref().is_some_and(|cron| cron.expression.split_whitespace().count() > 5);
-        has_seconds || self.hotfix.is_some() || self.background.is_some() || self.runner_labels.is_some()
+        let has_seconds =
+            self.cron.as_ref().is_some_and(|cron| cron.expression.split_whitespace().count() > 5);
+        has_seconds
+            || self.hotfix.is_some()
+            || self.background.is_some()
+            || self.runner_labels.is_some()
     }
 
     /// Makes the edit for the rules, which cannot check a cron expression.
@@ -91,7 +99,8 @@ impl EditScheduling {
         if let Some(cron) = cron.as_ref().filter(|cron| !cron.expression.is_empty()) {
             next_time(&cron.expression, &cron.time_zone, unix_ms())?;
         }
-        let (hotfix, background) = (self.hotfix.map(BTreeSet::from_iter), self.background.map(BTreeSet::from_iter));
+        let (hotfix, background) =
+            (self.hotfix.map(BTreeSet::from_iter), self.background.map(BTreeSet::from_iter));
         Ok(Box::new(SchedulingEdit { hotfix, background, runner_labels: self.runner_labels, cron }))
     }
 }

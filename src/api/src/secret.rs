@@ -36,9 +36,18 @@ pub struct SecretScope {
 }
 
 impl From<SecretScope> for Scope {
-    fn from(SecretScope { pipelines, branches, builds, services, webhooks, hosts }: SecretScope) -> Self {
+    fn from(
+        SecretScope { pipelines, branches, builds, services, webhooks, hosts }: SecretScope,
+    ) -> Self {
         let (branches, hosts) = (BTreeSet::from_iter(branches), BTreeSet::from_iter(hosts));
-        Self { pipelines: BTreeSet::from_iter(pipelines), branches, builds, services, webhooks, hosts }
+        Self {
+            pipelines: BTreeSet::from_iter(pipelines),
+            branches,
+            builds,
+            services,
+            webhooks,
+            hosts,
+        }
     }
 }
 
@@ -124,15 +133,28 @@ impl SecretView {
             outdated: usage.is_outdated,
         };
         let usages = usages.map(|usages| usages.into_iter().map(usage).collect());
-        Self { name: secret.name.to_string(), entries: secret.entries.into_iter().map(entry).collect(), usages }
+        Self {
+            name: secret.name.to_string(),
+            entries: secret.entries.into_iter().map(entry).collect(),
+            usages,
+        }
     }
 }
 
 /// Sentences on the revoked versions of the release to which `rollout` leads.
-pub fn replaced_secrets<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Vec<String>, TablesError> {
-    let release = rollout.stable.as_ref().filter(|_| rollout.rollback_reason.is_some()).unwrap_or(&rollout.release);
+pub fn replaced_secrets<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+) -> Result<Vec<String>, TablesError> {
+    let release = rollout
+        .stable
+        .as_ref()
+        .filter(|_| rollout.rollback_reason.is_some())
+        .unwrap_or(&rollout.release);
     let sentence = |Replacement { name, revoked, current }| {
-        format!("version {revoked} of secret `{name}` is revoked: new instances of {release} get version {current}")
+        format!(
+            "version {revoked} of secret `{name}` is revoked: new instances of {release} get version {current}"
+        )
     };
     Ok(replacements(tables, release, &rollout.environment)?.into_iter().map(sentence).collect())
 }
@@ -142,11 +164,18 @@ pub fn secret_sentence(event: &Event) -> Option<String> {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
     let (version, release) = (data(DataKey::Version), data(DataKey::Release));
     let sentence = match event.kind {
-        EventKind::SecretVersionAdded | EventKind::SecretVersionRevoked => format!("version {version}"),
+        EventKind::SecretVersionAdded | EventKind::SecretVersionRevoked => {
+            format!("version {version}")
+        }
         EventKind::SecretRead => format!("version {version} for {}", data(DataKey::Purpose)),
-        EventKind::SecretGranted => format!("version {version} for {release} in {}", data(DataKey::Environment)),
+        EventKind::SecretGranted => {
+            format!("version {version} for {release} in {}", data(DataKey::Environment))
+        }
         EventKind::RolloutSecretReplaced => {
-            format!("the version of secret `{}` that {release} pins is revoked", data(DataKey::Secret))
+            format!(
+                "the version of secret `{}` that {release} pins is revoked",
+                data(DataKey::Secret)
+            )
         }
         _ => return None,
     };

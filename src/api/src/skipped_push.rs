@@ -40,11 +40,17 @@ pub fn why(reason: SkipReason) -> &'static str {
 }
 
 /// Reads the branches whose last push `pipeline` skipped, newest first.
-pub fn skipped_pushes(tables: &impl ReadTables, pipeline: &Pipeline) -> Result<Vec<SkippedPushView>, TablesError> {
-    let (Source::Hosted(repository), Some(default)) = (&pipeline.source, default_ref(tables, pipeline)?) else {
+pub fn skipped_pushes(
+    tables: &impl ReadTables,
+    pipeline: &Pipeline,
+) -> Result<Vec<SkippedPushView>, TablesError> {
+    let (Source::Hosted(repository), Some(default)) =
+        (&pipeline.source, default_ref(tables, pipeline)?)
+    else {
         return Ok(Vec::new());
     };
-    let mut considered: Vec<ConsideredRef> = tables.scan(&Scan::prefix(key(pipeline.name.as_str())), READ_MAX)?;
+    let mut considered: Vec<ConsideredRef> =
+        tables.scan(&Scan::prefix(key(pipeline.name.as_str())), READ_MAX)?;
     considered.retain(|other| other.git_ref != default);
     considered.extend(tables.get::<ConsideredRef>(&considered_key(&pipeline.name, &default))?);
     let mut pushes = Vec::new();

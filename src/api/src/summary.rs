@@ -1,23 +1,34 @@
-//! An event in one sentence, for a list of changes. The reason is not part of it: see [`crate::reason::event_why`].
+//! An event in one sentence, for a list of changes. The reason is not part of it: see
+//! [`crate::reason::event_why`].
 
 use swell_model::event::{DataKey, Event, EventKind, Subject};
 
 /// The sentence for `event`, such as `shop@12 was deployed to production`.
 pub fn summary(event: &Event) -> String {
     let data = |key| event.data.get(&key).map_or("", String::as_str);
-    let (pipeline, environment, release) = (data(DataKey::Pipeline), data(DataKey::Environment), data(DataKey::Release));
+    let (pipeline, environment, release) =
+        (data(DataKey::Pipeline), data(DataKey::Environment), data(DataKey::Release));
     let subject = event.subject.to_string();
     let (noun, name) = subject.split_once('/').unwrap_or((&subject, ""));
     let rollout = |verb: &str| format!("The rollout of {release} to {environment} {verb}");
     let build = |verb: &str| format!("Build {name} of {pipeline} {verb}");
-    let task = |verb: &str| format!("Task {} ({name}) of {release} in {environment} {verb}", data(DataKey::Task));
-    let window = |verb: &str| format!("The freeze window {} of {name} {verb}", data(DataKey::Window));
+    let task = |verb: &str| {
+        format!("Task {} ({name}) of {release} in {environment} {verb}", data(DataKey::Task))
+    };
+    let window =
+        |verb: &str| format!("The freeze window {} of {name} {verb}", data(DataKey::Window));
     let [from, to] = [&event.from, &event.to].map(|state| state.as_deref().unwrap_or_default());
     let branch = data(DataKey::Ref).trim_start_matches("refs/heads/");
     let commit = event.to.as_deref().and_then(|commit| commit.get(..8)).unwrap_or_default();
-    let targets = format!("{} target{}", data(DataKey::Targets), if data(DataKey::Targets) == "1" { "" } else { "s" });
+    let targets = format!(
+        "{} target{}",
+        data(DataKey::Targets),
+        if data(DataKey::Targets) == "1" { "" } else { "s" }
+    );
     match event.kind {
-        EventKind::RepositoryRefMoved if commit.is_empty() => format!("A push deleted {branch} of {name}"),
+        EventKind::RepositoryRefMoved if commit.is_empty() => {
+            format!("A push deleted {branch} of {name}")
+        }
         EventKind::RepositoryRefMoved => format!("A push moved {branch} of {name} to {commit}"),
         EventKind::BuildQueued => build("was queued"),
         EventKind::BuildFailed => build("failed"),
@@ -26,7 +37,9 @@ pub fn summary(event: &Event) -> String {
         EventKind::BuildCancelRequested => build("is being canceled"),
         EventKind::BuildCanceled => build("was canceled"),
         EventKind::CertificateIssued => format!("A certificate for {name} was issued"),
-        EventKind::CertificateOrderFailed => format!("The order of a certificate for {name} failed"),
+        EventKind::CertificateOrderFailed => {
+            format!("The order of a certificate for {name} failed")
+        }
         EventKind::EnvironmentInstancesMoved => {
             format!("Service {} of {pipeline} in {name} got other targets", data(DataKey::Service))
         }
@@ -39,7 +52,9 @@ pub fn summary(event: &Event) -> String {
         EventKind::RolloutApprovalRequested => rollout("waits for approval"),
         EventKind::RolloutApproved => rollout("was approved"),
         EventKind::RolloutFreezeOverridden => rollout("may begin during the freeze"),
-        EventKind::RolloutPromotionMet => format!("{release} has been healthy for long enough to enter {environment}"),
+        EventKind::RolloutPromotionMet => {
+            format!("{release} has been healthy for long enough to enter {environment}")
+        }
         EventKind::TaskQueued => task("was queued"),
         EventKind::TaskRequeued => task("runs again"),
         EventKind::TaskStarted => task("started"),
@@ -49,20 +64,32 @@ pub fn summary(event: &Event) -> String {
         EventKind::TaskCanceled => task("was canceled"),
         EventKind::TaskUnknown => task("has an unknown result"),
         EventKind::TaskResolved => task(&format!("was resolved as {to}")),
-        EventKind::FlagChanged => format!("Flag {} of {pipeline} in {name} went from {from} to {to}", data(DataKey::Flag)),
+        EventKind::FlagChanged => {
+            format!("Flag {} of {pipeline} in {name} went from {from} to {to}", data(DataKey::Flag))
+        }
         EventKind::EnvironmentWindowAdded => window("was set"),
         EventKind::EnvironmentWindowRemoved => window("was removed"),
         EventKind::EnvironmentWindowOpened => window("began"),
         EventKind::EnvironmentWindowClosed => window("ended"),
-        EventKind::EnvironmentDeploysSuspended => format!("Automatic deploys of {pipeline} to {name} were put on hold"),
-        EventKind::EnvironmentDeploysResumed => format!("Automatic deploys of {pipeline} to {name} were resumed"),
+        EventKind::EnvironmentDeploysSuspended => {
+            format!("Automatic deploys of {pipeline} to {name} were put on hold")
+        }
+        EventKind::EnvironmentDeploysResumed => {
+            format!("Automatic deploys of {pipeline} to {name} were resumed")
+        }
         EventKind::RolloutStarted => rollout("began"),
         EventKind::RolloutCanaryCheckStarted => format!("The canary of {release} is being checked"),
         EventKind::RolloutExpanded => rollout("went on to further targets"),
-        EventKind::RolloutWaveStarted => format!("Wave {} of {} began", data(DataKey::Wave), data(DataKey::Waves)),
-        EventKind::RolloutTargetsAssigned => format!("{targets} of wave {} got the new release", data(DataKey::Wave)),
+        EventKind::RolloutWaveStarted => {
+            format!("Wave {} of {} began", data(DataKey::Wave), data(DataKey::Waves))
+        }
+        EventKind::RolloutTargetsAssigned => {
+            format!("{targets} of wave {} got the new release", data(DataKey::Wave))
+        }
         EventKind::RolloutTargetsReverted => format!("{targets} began to go back"),
-        EventKind::RolloutTrafficShifted => format!("The share of {release} became {}", data(DataKey::Traffic)),
+        EventKind::RolloutTrafficShifted => {
+            format!("The share of {release} became {}", data(DataKey::Traffic))
+        }
         EventKind::RolloutPaused => rollout("was paused"),
         EventKind::RolloutResumed => rollout("was resumed"),
         EventKind::RolloutAbortRequested => rollout("was aborted"),
@@ -72,15 +99,25 @@ pub fn summary(event: &Event) -> String {
         EventKind::RolloutFailed => rollout("failed"),
         EventKind::RolloutDeployed => format!("{release} was deployed to {environment}"),
         EventKind::RolloutRolledBack => format!("{release} was rolled back in {environment}"),
-        EventKind::EnvironmentPipelineUndeployed => format!("{pipeline} was undeployed from {name}"),
+        EventKind::EnvironmentPipelineUndeployed => {
+            format!("{pipeline} was undeployed from {name}")
+        }
         EventKind::EnvironmentReleaseQuarantined => format!("{release} was quarantined in {name}"),
-        EventKind::EnvironmentQuarantineCleared => format!("{release} may be deployed to {name} again"),
-        EventKind::EnvironmentRestartRequested => format!("A restart of {pipeline} in {name} was requested"),
+        EventKind::EnvironmentQuarantineCleared => {
+            format!("{release} may be deployed to {name} again")
+        }
+        EventKind::EnvironmentRestartRequested => {
+            format!("A restart of {pipeline} in {name} was requested")
+        }
         EventKind::EnvironmentRestartEnded => format!("The restart of {pipeline} in {name} ended"),
-        EventKind::EnvironmentRequestsFailing => format!("{pipeline} began to fail its users in {name}"),
+        EventKind::EnvironmentRequestsFailing => {
+            format!("{pipeline} began to fail its users in {name}")
+        }
         EventKind::EnvironmentRequestsRecovered => format!("{pipeline} recovered in {name}"),
         EventKind::FleetPresenceChanged => "Agents connected or disconnected".to_owned(),
-        EventKind::FleetLostTargetsChanged if data(DataKey::Lost) == "0" => "Lost targets returned".to_owned(),
+        EventKind::FleetLostTargetsChanged if data(DataKey::Lost) == "0" => {
+            "Lost targets returned".to_owned()
+        }
         EventKind::FleetLostTargetsChanged => "Targets were declared lost".to_owned(),
         EventKind::InstanceFailed => format!("{pipeline} failed on {name}"),
         EventKind::InstanceRestarted => format!("{pipeline} was started again on {name}"),
@@ -92,9 +129,17 @@ pub fn summary(event: &Event) -> String {
         kind => {
             let (about, verb) = kind.as_str().split_once('.').unwrap_or_default();
             let words = match &event.subject {
-                Subject::Cluster | Subject::Archive | Subject::Scheduler => format!("{about} {}", verb.replace('-', " ")),
-                _ if verb.contains('-') || about != noun => format!("{noun} {name}: {}", verb.replace('-', " ")),
-                _ if matches!(verb, "joined" | "started" | "succeeded" | "progressed" | "expanded") => {
+                Subject::Cluster | Subject::Archive | Subject::Scheduler => {
+                    format!("{about} {}", verb.replace('-', " "))
+                }
+                _ if verb.contains('-') || about != noun => {
+                    format!("{noun} {name}: {}", verb.replace('-', " "))
+                }
+                _ if matches!(
+                    verb,
+                    "joined" | "started" | "succeeded" | "progressed" | "expanded"
+                ) =>
+                {
                     format!("{noun} {name} {verb}")
                 }
                 _ => format!("{noun} {name} was {verb}"),

@@ -1,4 +1,5 @@
-//! Sets of targets with the names of the first ones: state has numbers, and a set may have 50,000 targets.
+//! Sets of targets with the names of the first ones: state has numbers, and a set may have 50,000
+//! targets.
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
@@ -24,9 +25,16 @@ pub struct TargetSet {
 
 impl TargetSet {
     /// The set with at most `named_max` names.
-    pub fn of<T: ReadTables>(tables: &T, targets: &RoaringBitmap, named_max: usize) -> Result<Self, TablesError> {
-        let names: Result<Vec<String>, TablesError> =
-            targets.iter().take(named_max.min(NAMED_MAX)).map(|index| name_of(tables, index)).collect();
+    pub fn of<T: ReadTables>(
+        tables: &T,
+        targets: &RoaringBitmap,
+        named_max: usize,
+    ) -> Result<Self, TablesError> {
+        let names: Result<Vec<String>, TablesError> = targets
+            .iter()
+            .take(named_max.min(NAMED_MAX))
+            .map(|index| name_of(tables, index))
+            .collect();
         Ok(Self { count: targets.len(), names: names? })
     }
 }

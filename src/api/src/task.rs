@@ -41,7 +41,8 @@ impl TaskKind {
 pub struct TaskView {
     /// Id such as `j5`.
     pub id: String,
-    /// Name of the task in the pipeline file; `gate-N` for a command gate, and `run` for a person's own command.
+    /// Name of the task in the pipeline file; `gate-N` for a command gate, and `run` for a person's
+    /// own command.
     pub name: String,
     pub kind: TaskKind,
     pub pipeline: String,
@@ -53,16 +54,19 @@ pub struct TaskView {
     pub due_at: Option<u64>,
     pub command: Vec<String>,
     pub state: TaskState,
-    /// Whether nothing changes any more. A run in the state `unknown` that has not ended waits for a person.
+    /// Whether nothing changes any more. A run in the state `unknown` that has not ended waits for
+    /// a person.
     pub ended: bool,
     /// Its state in a sentence, such as `migrate exited with status 1 on web-1`.
     pub summary: String,
     /// The command's exit status, if it exited.
     pub exit_status: Option<i32>,
     pub target: Option<String>,
-    /// Number of times that its command was started. Only an idempotent task, or a person's decision, makes it more than 1.
+    /// Number of times that its command was started. Only an idempotent task, or a person's
+    /// decision, makes it more than 1.
     pub starts: u32,
-    /// The last lines of its masked output. Empty until it ends, and for a manual run, whose output only its requester and admins read.
+    /// The last lines of its masked output. Empty until it ends, and for a manual run, whose output
+    /// only its requester and admins read.
     pub last_output: String,
     pub by: String,
     pub created_at: u64,
@@ -82,12 +86,17 @@ impl From<TaskRun> for TaskView {
         let target = run.target.as_ref().map(|(_, name)| name.to_string());
         let name = if run.name == "run" { "the command" } else { &run.name };
         let summary = match (&run.exit, &target) {
-            (Some(exit @ (TaskExit::Decided { .. } | TaskExit::NotStarted(_))), _) | (Some(exit), None) => {
+            (Some(exit @ (TaskExit::Decided { .. } | TaskExit::NotStarted(_))), _)
+            | (Some(exit), None) => {
                 format!("{name} {exit}")
             }
-            (Some(TaskExit::TargetLost), Some(target)) => format!("{name} may still be running on {target}, which is lost"),
+            (Some(TaskExit::TargetLost), Some(target)) => {
+                format!("{name} may still be running on {target}, which is lost")
+            }
             (Some(exit), Some(target)) => format!("{name} {exit} on {target}"),
-            (None, Some(target)) if run.state == TaskState::Running => format!("{name} is running on {target}"),
+            (None, Some(target)) if run.state == TaskState::Running => {
+                format!("{name} is running on {target}")
+            }
             (None, Some(target)) => format!("{name} waits for {target} to get ready"),
             (None, None) => format!("{name} waits for a target"),
         };
@@ -102,7 +111,11 @@ impl From<TaskRun> for TaskView {
             state: run.state,
             ended: !run.is_open(),
             summary,
-            exit_status: if let Some(TaskExit::Status(status)) = run.exit { Some(status) } else { None },
+            exit_status: if let Some(TaskExit::Status(status)) = run.exit {
+                Some(status)
+            } else {
+                None
+            },
             target,
             starts: run.starts,
             last_output: if kind == TaskKind::Manual { String::new() } else { run.last_output },

@@ -33,7 +33,8 @@ pub struct TestResultsView {
     pub failures: Vec<FailedTestView>,
 }
 
-/// A case that failed, with secrets masked. Remove control characters before its texts reach a terminal.
+/// A case that failed, with secrets masked. Remove control characters before its texts reach a
+/// terminal.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct FailedTestView {
     /// Class or module of the case.

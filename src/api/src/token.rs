@@ -22,7 +22,8 @@ pub struct TokenView {
     pub name: String,
     /// Role of its holder.
     pub role: Role,
-    /// `secret`, `certificate` (a machine that joined) or `join` (a token with which machines join).
+    /// `secret`, `certificate` (a machine that joined) or `join` (a token with which machines
+    /// join).
     pub kind: String,
     /// The uses that a join token has left, and what joiners may claim: `uses=3 zones=a,b`.
     pub terms: Option<String>,
@@ -66,8 +67,18 @@ impl TokenView {
             region: target.map(|target| target.region.clone()),
             zone: target.map(|target| target.zone.clone()),
             labels: target.map(|target| target.labels.clone()).unwrap_or_default(),
-            addresses: target.iter().flat_map(|target| &target.addresses).map(ToString::to_string).collect(),
-            environments: token.grant.environments.iter().flatten().map(ToString::to_string).collect(),
+            addresses: target
+                .iter()
+                .flat_map(|target| &target.addresses)
+                .map(ToString::to_string)
+                .collect(),
+            environments: token
+                .grant
+                .environments
+                .iter()
+                .flatten()
+                .map(ToString::to_string)
+                .collect(),
             created_by: token.created_by.to_string(),
             created_at: token.created_at.0,
             expires_at: token.expires_at.0,
@@ -100,7 +111,8 @@ pub struct SignInLinkView {
 /// Session of a browser. Its other half is the cookie that comes with this answer.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct BrowserSessionView {
-    /// Secret to send as `Authorization: Session KEY`, or as the WebSocket subprotocol `swell.session.KEY`.
+    /// Secret to send as `Authorization: Session KEY`, or as the WebSocket subprotocol
+    /// `swell.session.KEY`.
     pub key: String,
     /// Role of the person.
     pub role: Role,

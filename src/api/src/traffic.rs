@@ -1,4 +1,5 @@
-//! The API's views of traffic: its split between two releases, and what gateways measured. Never shows the secret of a split.
+//! The API's views of traffic: its split between two releases, and what gateways measured. Never
+//! shows the secret of a split.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +43,8 @@ pub struct SplitView {
     pub share: f64,
     /// Stage of the split.
     pub phase: SplitState,
-    /// The new release's share in each region, in percent. Empty unless regions are changed one by one.
+    /// The new release's share in each region, in percent. Empty unless regions are changed one by
+    /// one.
     pub regions: BTreeMap<String, f64>,
     /// Time at which the old release is stopped; null unless it is kept warm.
     pub warm_until: Option<u64>,
@@ -67,7 +69,9 @@ impl SplitView {
             old_release: split.old.to_string(),
             share: percent(split.weight()),
             phase,
-            regions: regions.map(|(region, shares)| (region.clone(), percent(shares.weight))).collect(),
+            regions: regions
+                .map(|(region, shares)| (region.clone(), percent(shares.weight)))
+                .collect(),
             warm_until: split.warm_until().map(|until| until.0),
         }
     }
@@ -81,7 +85,8 @@ pub struct RolloutTrafficView {
     pub split: SplitView,
     /// Requests of the new release in the present bake; null between bakes and in lists.
     pub new: Option<ArmView>,
-    /// Requests of the old release that they are compared with: at a share of 100, those of its last minutes before the switch.
+    /// Requests of the old release that they are compared with: at a share of 100, those of its
+    /// last minutes before the switch.
     pub old: Option<ArmView>,
 }
 
@@ -114,7 +119,8 @@ impl ArmView {
     }
 }
 
-/// Opinion of the judge. `suspect-` means that the difference is not proven; `leaning`, that more time may decide.
+/// Opinion of the judge. `suspect-` means that the difference is not proven; `leaning`, that more
+/// time may decide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FindingView {
@@ -192,7 +198,8 @@ impl RecentTrafficView {
     }
 }
 
-/// Kind of a gate. `convergence`, `check` and `bake` each lead a step; the others run side by side during one.
+/// Kind of a gate. `convergence`, `check` and `bake` each lead a step; the others run side by side
+/// during one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GateKind {
@@ -233,7 +240,8 @@ pub struct StepView {
     pub gate: GateKind,
     /// Gates that run side by side during the step.
     pub checks: Vec<GateKind>,
-    /// The new release's share of the region's traffic, in percent; null where traffic is not split.
+    /// The new release's share of the region's traffic, in percent; null where traffic is not
+    /// split.
     pub share: Option<f64>,
 }
 

@@ -18,9 +18,15 @@ pub enum RolloutWait {
     ActorFailing(ActorFailure),
 }
 
-/// Decides what a rollout waits for that has not ended. Reads every target that is left, so it is expensive for large rollouts.
-pub fn waits_for<T: ReadTables>(tables: &T, rollout: &Rollout) -> Result<Option<RolloutWait>, TablesError> {
-    if let Some(failure) = tables.get::<ActorFailure>(&actor_failure_key(&Subject::Rollout(rollout.id)))? {
+/// Decides what a rollout waits for that has not ended. Reads every target that is left, so it is
+/// expensive for large rollouts.
+pub fn waits_for<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+) -> Result<Option<RolloutWait>, TablesError> {
+    if let Some(failure) =
+        tables.get::<ActorFailure>(&actor_failure_key(&Subject::Rollout(rollout.id)))?
+    {
         return Ok(Some(RolloutWait::ActorFailing(failure)));
     }
     let seen = Conditions::from_state(tables, rollout, rollout.elapsed)?;

@@ -20,6 +20,7 @@ pub struct WhyView {
     pub rollout: Option<RolloutView>,
     /// Its newest 200 events, oldest first.
     pub events: Vec<EventView>,
-    /// Whether older events may be missing from `events`. `/v1/events` lists all events of a subject.
+    /// Whether older events may be missing from `events`. `/v1/events` lists all events of a
+    /// subject.
     pub events_truncated: bool,
 }

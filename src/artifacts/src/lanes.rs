@@ -1,5 +1,5 @@
-//! Keeps early fetches from crowding out the fetches that a deploy or a rollback waits for. Servers and caches use it. Knows nothing of
-//! what is fetched.
+//! Keeps early fetches from crowding out the fetches that a deploy or a rollback waits for. Servers
+//! and caches use it. Knows nothing of what is fetched.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,7 +7,8 @@ use hyper::HeaderMap;
 
 use swell_model::distribution::early_requests_max;
 
-/// The header with which an agent says that nothing waits for its request: the lowest urgency of RFC 9218.
+/// The header with which an agent says that nothing waits for its request: the lowest urgency of
+/// RFC 9218.
 pub const EARLY_HEADER: (&str, &str) = ("priority", "u=7");
 
 /// Whether a request has [`EARLY_HEADER`].

@@ -1,8 +1,9 @@
 //! Artifacts as bytes: deterministic archives, manifests, the content store, serving by range.
 //! Knows nothing of Raft, actors or permissions.
 //!
-//! A build's `$OUT` goes through [`pack::pack`] into a [`store::ContentStore`], is described by a [`manifest::Manifest`], leaves
-//! through [`serve::serve_content`], and is unpacked on a target's disk by [`unpack::unpack`].
+//! A build's `$OUT` goes through [`pack::pack`] into a [`store::ContentStore`], is described by a
+//! [`manifest::Manifest`], leaves through [`serve::serve_content`], and is unpacked on a target's
+//! disk by [`unpack::unpack`].
 
 pub mod blocking_read;
 pub mod cache;

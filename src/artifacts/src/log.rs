@@ -1,12 +1,16 @@
-//! The log of an ended attempt as one object of the content store: writing and reading it.
-//! Knows nothing of where logs come from or who reads them.
+//! The log of an ended attempt as one object of the content store: writing and reading it. Knows
+//! nothing of where logs come from or who reads them.
 //!
-//! Form: blocks and their index. A block is a zstd frame (level 3, with checksum) of NDJSON: each line is a [`LogChunk`], as
-//! `{"start":0,"end":6,"at":1700000000000,"stderr":false,"phase":"build","text":"hello\n"}`. `start` and `end` count the raw bytes of the
-//! log; the `start` of each line is the `end` of the one before, and the first begins at 0. A line holds at most [`CHUNK_BYTES_MAX`] raw bytes.
-//! The index is a skippable frame, so that `zstd -d` reads the whole. For each block it has, little-endian, its size (u32), its lines of
-//! output (u32) and the `end` of its last chunk (u64); then the number of the first line that looks like an error (u64, from 1;
-//! 0 for none), and the number of blocks (u32). A line of output is within one chunk, unless it is longer than a chunk may be.
+//! Form: blocks and their index. A block is a zstd frame (level 3, with checksum) of NDJSON: each
+//! line is a [`LogChunk`], as
+//! `{"start":0,"end":6,"at":1700000000000,"stderr":false,"phase":"build","text":"hello\n"}`.
+//! `start` and `end` count the raw bytes of the log; the `start` of each line is the `end` of the
+//! one before, and the first begins at 0. A line holds at most [`CHUNK_BYTES_MAX`] raw bytes. The
+//! index is a skippable frame, so that `zstd -d` reads the whole. For each block it has,
+//! little-endian, its size (u32), its lines of output (u32) and the `end` of its last chunk (u64);
+//! then the number of the first line that looks like an error (u64, from 1; 0 for none), and the
+//! number of blocks (u32). A line of output is within one chunk, unless it is longer than a chunk
+//! may be.
 
 use std::{
     io::{self, Write},
@@ -26,7 +30,8 @@ use swell_model::{build::excerpt::first_error, digest::Digest, interfaces::LogCh
 /// The most raw bytes of one chunk; a longer line of output is cut.
 pub const CHUNK_BYTES_MAX: usize = 16 << 10;
 
-/// The most bytes of one line of JSON: six for each raw byte where all are escaped, and the fields around them.
+/// The most bytes of one line of JSON: six for each raw byte where all are escaped, and the fields
+/// around them.
 const LINE_BYTES_MAX: usize = 8 * CHUNK_BYTES_MAX;
 
 const ZSTD_LEVEL: i32 = 3;
@@ -98,7 +103,8 @@ impl<W: Write> LogEncoder<W> {
             Some(pending) => continue_line(pending, chunk.clone()),
             None => Some(chunk.clone()),
         };
-        rest.and_then(|rest| self.pending.replace(rest)).map_or(Ok(()), |complete| self.write(&complete))
+        rest.and_then(|rest| self.pending.replace(rest))
+            .map_or(Ok(()), |complete| self.write(&complete))
     }
 
     fn write(&mut self, chunk: &LogChunk) -> io::Result<()> {
@@ -107,9 +113,11 @@ impl<W: Write> LogEncoder<W> {
         }
         serde_json::to_writer(&mut self.block, chunk)?;
         self.block.push(b'\n');
-        self.first_error = self.first_error.or_else(|| Some(self.all_lines + first_error(&chunk.text)? + 1));
+        self.first_error =
+            self.first_error.or_else(|| Some(self.all_lines + first_error(&chunk.text)? + 1));
         let lines = line_count(chunk);
-        (self.lines, self.all_lines, self.end) = (self.lines + lines, self.all_lines + lines, chunk.end);
+        (self.lines, self.all_lines, self.end) =
+            (self.lines + lines, self.all_lines + lines, chunk.end);
         Ok(())
     }
 
@@ -122,7 +130,9 @@ impl<W: Write> LogEncoder<W> {
         let blocks = (self.index.len() as u64 / INDEX_ENTRY_BYTES) as u32;
         self.index.put_u64_le(self.first_error.unwrap_or(0));
         self.index.put_u32_le(blocks);
-        self.out.write_all([SKIPPABLE_FRAME, self.index.len() as u32].map(u32::to_le_bytes).as_flattened())?;
+        self.out.write_all(
+            [SKIPPABLE_FRAME, self.index.len() as u32].map(u32::to_le_bytes).as_flattened(),
+        )?;
         self.out.write_all(&self.index)?;
         self.out.flush()?;
         Ok(self.out)
@@ -138,11 +148,17 @@ impl<W: Write> LogEncoder<W> {
     }
 }
 
-/// Moves the first line of `next` to `last` if it continues the last line there, and fits. Returns the rest of `next`.
+/// Moves the first line of `next` to `last` if it continues the last line there, and fits. Returns
+/// the rest of `next`.
 fn continue_line(last: &mut LogChunk, next: LogChunk) -> Option<LogChunk> {
     let line = next.text.split_inclusive('\n').next().unwrap_or_default();
-    let continues = !last.text.ends_with('\n') && (last.stderr, &last.phase) == (next.stderr, &next.phase);
-    if !(continues && is_exact(last) && is_exact(&next) && last.text.len() + line.len() <= CHUNK_BYTES_MAX) {
+    let continues =
+        !last.text.ends_with('\n') && (last.stderr, &last.phase) == (next.stderr, &next.phase);
+    if !(continues
+        && is_exact(last)
+        && is_exact(&next)
+        && last.text.len() + line.len() <= CHUNK_BYTES_MAX)
+    {
         return Some(next);
     }
     last.text.push_str(line);
@@ -156,7 +172,8 @@ pub fn line_count(chunk: &LogChunk) -> u64 {
     before_last.iter().filter(|byte| **byte == b'\n').count() as u64 + 1
 }
 
-/// `chunk` without up to `surplus` lines at its beginning, which are subtracted from `surplus`; `None` when no line is left.
+/// `chunk` without up to `surplus` lines at its beginning, which are subtracted from `surplus`;
+/// `None` when no line is left.
 pub fn without_lines(mut chunk: LogChunk, surplus: &mut u64) -> Option<LogChunk> {
     let skipped = chunk.text.split_inclusive('\n').take(*surplus as usize);
     let bytes: usize = skipped.inspect(|_| *surplus -= 1).map(str::len).sum();
@@ -172,8 +189,8 @@ fn is_exact(chunk: &LogChunk) -> bool {
     chunk.end.checked_sub(chunk.start) == Some(chunk.text.len() as u64)
 }
 
-/// The part of `chunk` from raw byte `start` on; `None` when it ends before. A chunk whose text differs from its bytes (they were not
-/// UTF-8) is returned whole rather than cut at a wrong place.
+/// The part of `chunk` from raw byte `start` on; `None` when it ends before. A chunk whose text
+/// differs from its bytes (they were not UTF-8) is returned whole rather than cut at a wrong place.
 pub fn from_byte(mut chunk: LogChunk, start: u64) -> Option<LogChunk> {
     if chunk.end <= start {
         return None;
@@ -186,8 +203,8 @@ pub fn from_byte(mut chunk: LogChunk, start: u64) -> Option<LogChunk> {
     Some(chunk)
 }
 
-/// The log `digest` from raw byte `start` on, and with `tail` no more than so many lines at its end. Reads only the blocks that have them,
-/// one at a time.
+/// The log `digest` from raw byte `start` on, and with `tail` no more than so many lines at its
+/// end. Reads only the blocks that have them, one at a time.
 pub async fn read_log(
     store: Arc<dyn ContentStore>,
     digest: Digest,
@@ -209,10 +226,18 @@ pub struct LogLines {
 }
 
 /// The log `digest` without its first `skipped` lines.
-pub async fn read_lines(store: Arc<dyn ContentStore>, digest: Digest, skipped: u64) -> Result<LogLines, LogError> {
+pub async fn read_lines(
+    store: Arc<dyn ContentStore>,
+    digest: Digest,
+    skipped: u64,
+) -> Result<LogLines, LogError> {
     let index = read_index(&*store, digest).await?;
     let (line_count, first_error) = (index.line_count(), index.first_error);
-    Ok(LogLines { line_count, first_error, chunks: read_blocks(store, digest, index.blocks, 0, skipped) })
+    Ok(LogLines {
+        line_count,
+        first_error,
+        chunks: read_blocks(store, digest, index.blocks, 0, skipped),
+    })
 }
 
 fn read_blocks(
@@ -234,7 +259,9 @@ fn read_blocks(
             let unpacked = tokio::task::spawn_blocking(move || unpack(&packed)).await;
             let chunks = unpacked.map_err(|error| LogError::Read(digest, error.into()))?;
             let chunks = chunks.map_err(|error| LogError::Damaged(digest, error.to_string()))?;
-            let wanted = chunks.into_iter().filter_map(move |chunk| from_byte(without_lines(chunk, &mut skipped)?, start));
+            let wanted = chunks
+                .into_iter()
+                .filter_map(move |chunk| from_byte(without_lines(chunk, &mut skipped)?, start));
             Ok::<_, LogError>(stream::iter(wanted.map(Ok)))
         }
     });
@@ -268,22 +295,34 @@ async fn read_index(store: &dyn ContentStore, digest: Digest) -> Result<Index, L
         read_range(store, digest, index_end..size).await?.try_into().map_err(|_| damaged())?;
     let mut trailer = trailer.as_slice();
     let (first_error, count) = (trailer.get_u64_le(), u64::from(trailer.get_u32_le()));
-    let index_start =
-        index_end.checked_sub(count * INDEX_ENTRY_BYTES).filter(|_| (1..=BLOCKS_MAX).contains(&count)).ok_or_else(damaged)?;
+    let index_start = index_end
+        .checked_sub(count * INDEX_ENTRY_BYTES)
+        .filter(|_| (1..=BLOCKS_MAX).contains(&count))
+        .ok_or_else(damaged)?;
     let (index, mut offset) = (read_range(store, digest, index_start..index_end).await?, 0);
     let block = |mut entry: &[u8]| {
-        let (bytes, lines, end) = (u64::from(entry.get_u32_le()), entry.get_u32_le().into(), entry.get_u64_le());
+        let (bytes, lines, end) =
+            (u64::from(entry.get_u32_le()), entry.get_u32_le().into(), entry.get_u64_le());
         offset += bytes;
         let is_valid = bytes <= BLOCK_BYTES_MAX as u64 && offset <= index_start;
         is_valid.then_some(Block { packed: offset - bytes..offset, lines, end }).ok_or_else(damaged)
     };
-    let blocks = index.chunks_exact(INDEX_ENTRY_BYTES as usize).map(block).collect::<Result<_, _>>()?;
+    let blocks =
+        index.chunks_exact(INDEX_ENTRY_BYTES as usize).map(block).collect::<Result<_, _>>()?;
     Ok(Index { blocks, first_error: Some(first_error).filter(|number| *number > 0) })
 }
 
-async fn read_range(store: &dyn ContentStore, digest: Digest, range: Range<u64>) -> Result<Vec<u8>, LogError> {
-    let parts: Vec<_> =
-        store.get_range(digest, range).await?.try_collect().await.map_err(|error| LogError::Read(digest, error))?;
+async fn read_range(
+    store: &dyn ContentStore,
+    digest: Digest,
+    range: Range<u64>,
+) -> Result<Vec<u8>, LogError> {
+    let parts: Vec<_> = store
+        .get_range(digest, range)
+        .await?
+        .try_collect()
+        .await
+        .map_err(|error| LogError::Read(digest, error))?;
     Ok(parts.concat())
 }
 
@@ -301,7 +340,14 @@ mod tests {
 
     fn chunk(start: u64, text: &str) -> LogChunk {
         let end = start + text.len() as u64;
-        LogChunk { start, end, at: Timestamp(7), stderr: false, phase: "build".into(), text: text.into() }
+        LogChunk {
+            start,
+            end,
+            at: Timestamp(7),
+            stderr: false,
+            phase: "build".into(),
+            text: text.into(),
+        }
     }
 
     #[tokio::test]
@@ -311,8 +357,11 @@ mod tests {
         let mut chunks = Vec::new();
         let mut start = 0;
         for number in 0..20_000 {
-            let text =
-                if number % 1000 == 0 { "\u{1}".repeat(CHUNK_BYTES_MAX) } else { format!("line {number} \u{1b}[31mred é\n") };
+            let text = if number % 1000 == 0 {
+                "\u{1}".repeat(CHUNK_BYTES_MAX)
+            } else {
+                format!("line {number} \u{1b}[31mred é\n")
+            };
             chunks.push(chunk(start, &text));
             start += text.len() as u64;
         }
@@ -320,12 +369,18 @@ mod tests {
         chunks.iter().for_each(|chunk| encoder.push(chunk).unwrap());
         let bytes = encoder.finish().unwrap();
         let digest = store.put(stream_of(bytes), None).await.unwrap().digest;
-        let all: Vec<_> = read_log(store.clone(), digest, 0, None).await.unwrap().try_collect().await.unwrap();
+        let all: Vec<_> =
+            read_log(store.clone(), digest, 0, None).await.unwrap().try_collect().await.unwrap();
         assert_eq!(all, chunks);
         let from = chunks[15_000].start + 3;
-        let tail: Vec<_> = read_log(store.clone(), digest, from, None).await.unwrap().try_collect().await.unwrap();
-        assert_eq!((tail.len(), tail[0].start, &tail[0].text[..3]), (5000, from, &chunks[15_000].text[3..6]));
-        let past: Vec<_> = read_log(store, digest, start, None).await.unwrap().try_collect().await.unwrap();
+        let tail: Vec<_> =
+            read_log(store.clone(), digest, from, None).await.unwrap().try_collect().await.unwrap();
+        assert_eq!(
+            (tail.len(), tail[0].start, &tail[0].text[..3]),
+            (5000, from, &chunks[15_000].text[3..6])
+        );
+        let past: Vec<_> =
+            read_log(store, digest, start, None).await.unwrap().try_collect().await.unwrap();
         assert_eq!(past, []);
     }
 
@@ -333,11 +388,18 @@ mod tests {
     async fn tail_is_read_without_the_blocks_before_it_and_no_block_unpacks_without_bound() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
-        let (mut encoder, bomb) = (LogEncoder::new(Vec::new()).unwrap(), chunk(0, &"x".repeat(BLOCK_BYTES_MAX)));
+        let (mut encoder, bomb) =
+            (LogEncoder::new(Vec::new()).unwrap(), chunk(0, &"x".repeat(BLOCK_BYTES_MAX)));
         let (first, last) = (chunk(bomb.end, "a\nb\n\n"), chunk(bomb.end + 5, "c\nd"));
         [&bomb, &first, &last].into_iter().for_each(|chunk| encoder.push(chunk).unwrap());
         let digest = store.put(stream_of(encoder.finish().unwrap()), None).await.unwrap().digest;
-        let tail = async |lines| read_log(store.clone(), digest, 0, Some(lines)).await.unwrap().try_collect::<Vec<_>>().await;
+        let tail = async |lines| {
+            read_log(store.clone(), digest, 0, Some(lines))
+                .await
+                .unwrap()
+                .try_collect::<Vec<_>>()
+                .await
+        };
         assert_eq!(tail(0).await.unwrap(), []);
         assert_eq!(tail(4).await.unwrap(), [chunk(bomb.end + 2, "b\n\n"), last.clone()]);
         assert_eq!(tail(5).await.unwrap(), [first, last]);
@@ -349,15 +411,21 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
         let line = |number| {
-            if [7000, 8000].contains(&number) { "\u{1b}[31merror\u{1b}[0m: no\n".into() } else { format!("line {number}\n") }
+            if [7000, 8000].contains(&number) {
+                "\u{1b}[31merror\u{1b}[0m: no\n".into()
+            } else {
+                format!("line {number}\n")
+            }
         };
-        let (text, mut encoder): (String, _) = ((1..=9000).map(line).collect(), LogEncoder::new(Vec::new()).unwrap());
+        let (text, mut encoder): (String, _) =
+            ((1..=9000).map(line).collect(), LogEncoder::new(Vec::new()).unwrap());
         // A program writes whenever it likes, also in the middle of a line.
         for (place, piece) in text.as_bytes().chunks(7).enumerate() {
             encoder.push(&chunk(7 * place as u64, str::from_utf8(piece).unwrap())).unwrap();
         }
         let digest = store.put(stream_of(encoder.finish().unwrap()), None).await.unwrap().digest;
-        let LogLines { line_count, first_error, chunks } = read_lines(store, digest, 6998).await.unwrap();
+        let LogLines { line_count, first_error, chunks } =
+            read_lines(store, digest, 6998).await.unwrap();
         assert_eq!((line_count, first_error), (9000, Some(7000)));
         let texts: Vec<String> = chunks.map_ok(|chunk| chunk.text).try_collect().await.unwrap();
         assert_eq!(texts, (6999..=9000).map(line).collect::<Vec<_>>());

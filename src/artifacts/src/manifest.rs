@@ -1,4 +1,5 @@
-//! The manifest of an artifact: its digests and origin, which a release names. Knows nothing of where the bytes are stored.
+//! The manifest of an artifact: its digests and origin, which a release names. Knows nothing of
+//! where the bytes are stored.
 
 use std::ops::Range;
 
@@ -33,7 +34,9 @@ impl<'de> Deserialize<'de> for Format {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match u32::deserialize(deserializer)? {
             FORMAT => Ok(Self),
-            other => Err(de::Error::custom(format_args!("its form is {other}, this program knows form {FORMAT}; upgrade it"))),
+            other => Err(de::Error::custom(format_args!(
+                "its form is {other}, this program knows form {FORMAT}; upgrade it"
+            ))),
         }
     }
 }
@@ -50,11 +53,13 @@ pub struct Origin {
     pub git_ref: Option<String>,
     /// Time of packing.
     pub created_at: Timestamp,
-    /// Of the runner's own `/usr`, for an artifact built with `image = "host"`, since it depends on it.
+    /// Of the runner's own `/usr`, for an artifact built with `image = "host"`, since it depends on
+    /// it.
     pub host_fingerprint: Option<String>,
 }
 
-/// One artifact, described. Immutable. Its stored form is JSON with these fields in this order and no spaces, so that it has a digest.
+/// One artifact, described. Immutable. Its stored form is JSON with these fields in this order and
+/// no spaces, so that it has a digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
@@ -126,7 +131,8 @@ impl Manifest {
 
     /// The one stored form.
     pub fn to_bytes(&self) -> Vec<u8> {
-        // Numbers, texts and lists of them under fixed names: JSON can express each value this type can have.
+        // Numbers, texts and lists of them under fixed names: JSON can express each value this type
+        // can have.
         serde_json::to_vec(self).expect("a manifest is always JSON")
     }
 
@@ -186,7 +192,11 @@ mod tests {
         let manifest = testing::manifest_of(b"some content");
         let bytes = manifest.to_bytes();
         assert_eq!(Manifest::from_bytes(&bytes).unwrap(), manifest);
-        assert!(bytes.starts_with(br#"{"format":1,"digest":"sha256:"#), "{}", String::from_utf8_lossy(&bytes));
+        assert!(
+            bytes.starts_with(br#"{"format":1,"digest":"sha256:"#),
+            "{}",
+            String::from_utf8_lossy(&bytes)
+        );
         let spaced = [b" ", &bytes[..]].concat();
         assert!(matches!(Manifest::from_bytes(&spaced), Err(ManifestError::NotCanonical)));
         let newer = String::from_utf8(bytes).unwrap().replace(r#""format":1"#, r#""format":2"#);

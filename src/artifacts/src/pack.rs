@@ -1,11 +1,14 @@
-//! Packs a folder into an artifact: the same tree gives the same bytes, whoever packs it, whenever and wherever.
-//! Knows nothing of where the bytes go. Synchronous: async callers use `spawn_blocking`.
+//! Packs a folder into an artifact: the same tree gives the same bytes, whoever packs it, whenever
+//! and wherever. Knows nothing of where the bytes go. Synchronous: async callers use
+//! `spawn_blocking`.
 //!
-//! Form: GNU tar (long names as `L` and `K` entries) in one zstd frame of level 3, single thread, with checksum. Entries are sorted by the
-//! bytes of their paths; owner 0:0 without names; every time is `SOURCE_DATE_EPOCH` (not merely clamped to it, so that an older time
-//! on one machine changes nothing); modes 0755 (folders and what anyone may execute) or 0644; no set-id bits, no extended attributes. Files
-//! hard-linked to one another are stored once, at the first of their paths, then as links. Another zstd version may compress otherwise:
-//! digests are compared between equal versions of this program, and the digest of the tar is kept beside.
+//! Form: GNU tar (long names as `L` and `K` entries) in one zstd frame of level 3, single thread,
+//! with checksum. Entries are sorted by the bytes of their paths; owner 0:0 without names; every
+//! time is `SOURCE_DATE_EPOCH` (not merely clamped to it, so that an older time on one machine
+//! changes nothing); modes 0755 (folders and what anyone may execute) or 0644; no set-id bits, no
+//! extended attributes. Files hard-linked to one another are stored once, at the first of their
+//! paths, then as links. Another zstd version may compress otherwise: digests are compared between
+//! equal versions of this program, and the digest of the tar is kept beside.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -107,7 +110,8 @@ type Result<T, E = PackError> = std::result::Result<T, E>;
 /// The level of compression: fixed, since it decides the bytes.
 const ZSTD_LEVEL: i32 = 3;
 const BLOCK: u64 = 512;
-/// The most bytes of a tar: what does not compress grows a little, and must still be content that a store takes.
+/// The most bytes of a tar: what does not compress grows a little, and must still be content that a
+/// store takes.
 const TAR_BYTES_MAX: u64 = super::pieces::CONTENT_BYTES_MAX - (1 << 30);
 /// Names of this many bytes or more are given in an entry of their own.
 const NAME_FIELD_BYTES: usize = 100;
@@ -118,13 +122,20 @@ pub fn pack(dir: &Path, out: impl Write, options: PackOptions) -> Result<Packed>
     pack_at_most(dir, out, options, u64::MAX)
 }
 
-/// As [`pack`], unless the files are longer than `bytes_max` together, with their holes: then none of them is read.
-pub fn pack_at_most(dir: &Path, out: impl Write, options: PackOptions, bytes_max: u64) -> Result<Packed> {
+/// As [`pack`], unless the files are longer than `bytes_max` together, with their holes: then none
+/// of them is read.
+pub fn pack_at_most(
+    dir: &Path,
+    out: impl Write,
+    options: PackOptions,
+    bytes_max: u64,
+) -> Result<Packed> {
     let read = |action| move |source| PackError::Read { action, path: dir.to_owned(), source };
     let mut root = Root::open(dir).map_err(read("open"))?;
     let mut nodes = Vec::new();
     let top = root.folder(b"").map_err(read("open"))?;
-    Walk { dir, nodes: &mut nodes, names: NamesBudget::of(tree::NAMES_BYTES_MAX) }.folder(&top, &mut Vec::new())?;
+    Walk { dir, nodes: &mut nodes, names: NamesBudget::of(tree::NAMES_BYTES_MAX) }
+        .folder(&top, &mut Vec::new())?;
     nodes.sort_unstable_by(|a, b| a.path.cmp(&b.path));
     let files = nodes.iter().filter(|node| matches!(node.kind, Kind::File { .. })).count() as u64;
     if files == 0 {
@@ -142,26 +153,31 @@ pub fn pack_at_most(dir: &Path, out: impl Write, options: PackOptions, bytes_max
     let mut encoder = zstd::Encoder::new(sink, ZSTD_LEVEL).map_err(PackError::Write)?;
     encoder.include_checksum(true).map_err(PackError::Write)?;
 
-    let mut tar = TarWriter { out: encoder, hash: Sha256::new(), size: 0, mtime_secs: options.mtime_secs };
+    let mut tar =
+        TarWriter { out: encoder, hash: Sha256::new(), size: 0, mtime_secs: options.mtime_secs };
     // First path of each inode that has several.
     let mut linked: HashMap<(u64, u64), &[u8]> = HashMap::new();
     for node in &nodes {
         match &node.kind {
-            Kind::Folder => {
-                tar.entry(EntryType::Directory, &[&node.path[..], b"/"].concat(), b"", 0o755, 0).map_err(PackError::Write)?
-            }
-            Kind::Link(target) => tar.entry(EntryType::Symlink, &node.path, target, 0o777, 0).map_err(PackError::Write)?,
+            Kind::Folder => tar
+                .entry(EntryType::Directory, &[&node.path[..], b"/"].concat(), b"", 0o755, 0)
+                .map_err(PackError::Write)?,
+            Kind::Link(target) => tar
+                .entry(EntryType::Symlink, &node.path, target, 0o777, 0)
+                .map_err(PackError::Write)?,
             Kind::File(file) => {
                 let mode = if file.executable { 0o755 } else { 0o644 };
                 if file.links > 1 {
                     if let Some(first) = linked.get(&file.inode) {
-                        tar.entry(EntryType::Link, &node.path, first, mode, 0).map_err(PackError::Write)?;
+                        tar.entry(EntryType::Link, &node.path, first, mode, 0)
+                            .map_err(PackError::Write)?;
                         continue;
                     }
                     linked.insert(file.inode, &node.path);
                 }
                 let reader = open_file(&mut root, &node.path, file)?;
-                tar.entry(EntryType::Regular, &node.path, b"", mode, file.size).map_err(PackError::Write)?;
+                tar.entry(EntryType::Regular, &node.path, b"", mode, file.size)
+                    .map_err(PackError::Write)?;
                 tar.data(reader, &node.path, file.size)?;
             }
         }
@@ -185,7 +201,11 @@ fn length_of_files(nodes: &[Node]) -> u64 {
 /// An upper bound on the tar of `nodes`, if that is not too large.
 fn tar_size_max(dir: &Path, nodes: &[Node]) -> Result<u64> {
     let size = nodes.iter().map(Node::tar_size_max).fold(2 * BLOCK, u64::saturating_add);
-    if size > TAR_BYTES_MAX { Err(PackError::TooLarge { path: dir.to_owned(), size }) } else { Ok(size) }
+    if size > TAR_BYTES_MAX {
+        Err(PackError::TooLarge { path: dir.to_owned(), size })
+    } else {
+        Ok(size)
+    }
 }
 
 struct Node {
@@ -222,7 +242,9 @@ impl Node {
             Kind::File(file) if file.links > 1 => tree::PATH_BYTES_MAX as u64 + 1,
             Kind::File(_) => 0,
         };
-        let long = |name: u64| if name > NAME_FIELD_BYTES as u64 { BLOCK + name.next_multiple_of(BLOCK) } else { 0 };
+        let long = |name: u64| {
+            if name > NAME_FIELD_BYTES as u64 { BLOCK + name.next_multiple_of(BLOCK) } else { 0 }
+        };
         BLOCK.saturating_add(data).saturating_add(BLOCK) + long(path) + long(target)
     }
 }
@@ -238,9 +260,13 @@ impl Walk<'_> {
     /// What is below `folder`, whose path is `prefix`.
     fn folder(&mut self, folder: &OwnedFd, prefix: &mut Vec<u8>) -> Result<()> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-        let list_error =
-            |error: nix::Error, path: &[u8]| PackError::Read { action: "list", path: as_path(path), source: error.into() };
-        let mut entries = Dir::openat(folder.as_fd(), c".", flags, Mode::empty()).map_err(|error| list_error(error, prefix))?;
+        let list_error = |error: nix::Error, path: &[u8]| PackError::Read {
+            action: "list",
+            path: as_path(path),
+            source: error.into(),
+        };
+        let mut entries = Dir::openat(folder.as_fd(), c".", flags, Mode::empty())
+            .map_err(|error| list_error(error, prefix))?;
         let mut names = Vec::new();
         for entry in entries.iter() {
             let entry = entry.map_err(|error| list_error(error, prefix))?;
@@ -265,7 +291,8 @@ impl Walk<'_> {
                 prefix.push(b'/');
             }
             prefix.extend_from_slice(name.to_bytes());
-            tree::check_path(prefix).map_err(|why| PackError::BadPath { path: as_path(prefix), why })?;
+            tree::check_path(prefix)
+                .map_err(|why| PackError::BadPath { path: as_path(prefix), why })?;
             let kind = look_at(folder, &name, prefix)?;
             if let Kind::Link(target) = &kind {
                 self.take(target.len())?;
@@ -275,8 +302,11 @@ impl Walk<'_> {
             if is_folder {
                 let flags = flags | OFlag::O_NOFOLLOW;
                 let below = openat(folder.as_fd(), name.as_c_str(), flags, Mode::empty());
-                let below =
-                    below.map_err(|error| PackError::Read { action: "open", path: as_path(prefix), source: error.into() })?;
+                let below = below.map_err(|error| PackError::Read {
+                    action: "open",
+                    path: as_path(prefix),
+                    source: error.into(),
+                })?;
                 self.folder(&below, prefix)?;
             }
             prefix.truncate(prefix_len);
@@ -285,22 +315,38 @@ impl Walk<'_> {
     }
 
     fn take(&mut self, bytes: usize) -> Result<()> {
-        if self.names.take(bytes) { Ok(()) } else { Err(PackError::TooManyNames(self.dir.to_owned())) }
+        if self.names.take(bytes) {
+            Ok(())
+        } else {
+            Err(PackError::TooManyNames(self.dir.to_owned()))
+        }
     }
 }
 
 fn look_at(folder: &OwnedFd, name: &CStr, path: &[u8]) -> Result<Kind> {
-    let read = |action| move |error: nix::Error| PackError::Read { action, path: as_path(path), source: error.into() };
-    let stat = fstatat(folder.as_fd(), name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(read("look at"))?;
+    let read = |action| {
+        move |error: nix::Error| PackError::Read {
+            action,
+            path: as_path(path),
+            source: error.into(),
+        }
+    };
+    let stat =
+        fstatat(folder.as_fd(), name, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(read("look at"))?;
     let unsupported = |kind| Err(PackError::Unsupported { path: as_path(path), kind });
     match SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits()) {
         SFlag::S_IFDIR => Ok(Kind::Folder),
         SFlag::S_IFREG => Ok(Kind::File(FileNode::of(&stat))),
         SFlag::S_IFLNK => {
-            let target = readlinkat(folder.as_fd(), name).map_err(read("read the link"))?.as_bytes().to_vec();
+            let target = readlinkat(folder.as_fd(), name)
+                .map_err(read("read the link"))?
+                .as_bytes()
+                .to_vec();
             match tree::check_link(path, &target) {
                 Ok(()) => Ok(Kind::Link(target)),
-                Err(why) => Err(PackError::BadLink { path: as_path(path), target: as_path(&target), why }),
+                Err(why) => {
+                    Err(PackError::BadLink { path: as_path(path), target: as_path(&target), why })
+                }
             }
         }
         SFlag::S_IFIFO => unsupported("fifo"),
@@ -323,13 +369,15 @@ impl FileNode {
     }
 }
 
-/// Opens what [`Walk`] found, and nothing that replaced it since: the tree was written by a build, which is not trusted.
+/// Opens what [`Walk`] found, and nothing that replaced it since: the tree was written by a build,
+/// which is not trusted.
 fn open_file(root: &mut Root, path: &[u8], seen: &FileNode) -> Result<File> {
     let read = |source| PackError::Read { action: "open", path: as_path(path), source };
     let (folder, name) = root.parent(path).map_err(read)?;
     // Without waiting: a fifo put in its place must not block the packer.
     let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
-    let file = openat(folder.as_fd(), name, flags, Mode::empty()).map_err(|error| read(error.into()))?;
+    let file =
+        openat(folder.as_fd(), name, flags, Mode::empty()).map_err(|error| read(error.into()))?;
     let now = FileNode::of(&fstat(file.as_fd()).map_err(|error| read(error.into()))?);
     if now.inode != seen.inode || now.size != seen.size {
         return Err(PackError::Changed(as_path(path)));
@@ -375,7 +423,14 @@ impl<W: Write> TarWriter<W> {
     }
 
     /// Writes the headers of one entry; its data, if any, follow.
-    fn entry(&mut self, kind: EntryType, path: &[u8], link: &[u8], mode: u32, size: u64) -> io::Result<()> {
+    fn entry(
+        &mut self,
+        kind: EntryType,
+        path: &[u8],
+        link: &[u8],
+        mode: u32,
+        size: u64,
+    ) -> io::Result<()> {
         for (long, kind) in [(link, EntryType::GNULongLink), (path, EntryType::GNULongName)] {
             if long.len() >= NAME_FIELD_BYTES {
                 self.header(kind, b"././@LongLink", b"", 0o644, long.len() as u64 + 1, 0)?;
@@ -388,7 +443,15 @@ impl<W: Write> TarWriter<W> {
         self.header(kind, &cut(path), &cut(link), mode, size, self.mtime_secs)
     }
 
-    fn header(&mut self, kind: EntryType, name: &[u8], link: &[u8], mode: u32, size: u64, mtime_secs: u64) -> io::Result<()> {
+    fn header(
+        &mut self,
+        kind: EntryType,
+        name: &[u8],
+        link: &[u8],
+        mode: u32,
+        size: u64,
+        mtime_secs: u64,
+    ) -> io::Result<()> {
         let mut header = Header::new_gnu();
         header.set_entry_type(kind);
         header.set_mode(mode);
@@ -413,7 +476,9 @@ impl<W: Write> TarWriter<W> {
                 Ok(0) => return Err(PackError::Changed(as_path(path))),
                 Ok(read) => read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(source) => return Err(PackError::Read { action: "read", path: as_path(path), source }),
+                Err(source) => {
+                    return Err(PackError::Read { action: "read", path: as_path(path), source });
+                }
             };
             self.write(&buffer[..read]).map_err(PackError::Write)?;
             left -= read as u64;

@@ -1,4 +1,5 @@
-//! Content in pieces, each with its hash, so that each can be checked by itself. Knows nothing of files.
+//! Content in pieces, each with its hash, so that each can be checked by itself. Knows nothing of
+//! files.
 
 use std::ops::Range;
 
@@ -15,15 +16,16 @@ pub const PIECES_MAX: u64 = 512;
 /// The largest content that can be described: 64 GiB, 4096 pieces.
 pub const CONTENT_BYTES_MAX: u64 = 64 << 30;
 
-/// The length of a piece, in bytes, of content of `size` bytes: 1 MiB up to 512 MiB, then the power of two that gives 257 to 512 pieces,
-/// at most 16 MiB.
+/// The length of a piece, in bytes, of content of `size` bytes: 1 MiB up to 512 MiB, then the power
+/// of two that gives 257 to 512 pieces, at most 16 MiB.
 pub fn piece_length(size: u64) -> u64 {
     size.div_ceil(PIECES_MAX).next_power_of_two().clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX)
 }
 
 /// The range of each piece in content of `size` bytes.
 pub fn piece_ranges(size: u64, piece_length: u64) -> impl ExactSizeIterator<Item = Range<u64>> {
-    // At most 4096 pieces by CONTENT_BYTES_MAX; what was read from elsewhere is checked against that before.
+    // At most 4096 pieces by CONTENT_BYTES_MAX; what was read from elsewhere is checked against
+    // that before.
     let count = size.div_ceil(piece_length.max(1)) as usize;
     (0..count).map(move |index| {
         let start = index as u64 * piece_length;
@@ -47,8 +49,9 @@ pub struct Content {
 #[error("the content is larger than the {0} bytes expected at most")]
 pub struct TooLarge(pub u64);
 
-/// Hashes a stream, whole and in pieces, in one pass. The length of a piece depends on the size, known only at the end,
-/// so each length that the largest foreseen size allows is hashed along: up to 512 MiB that is one.
+/// Hashes a stream, whole and in pieces, in one pass. The length of a piece depends on the size,
+/// known only at the end, so each length that the largest foreseen size allows is hashed along: up
+/// to 512 MiB that is one.
 pub struct ContentHasher {
     size_max: u64,
     size: u64,
@@ -114,10 +117,16 @@ impl ContentHasher {
     /// Returns the size and digests.
     pub fn finish(mut self) -> Content {
         let piece_length = piece_length(self.size);
-        // `update` kept the size within size_max, and the levels reach from the shortest length to that of size_max.
+        // `update` kept the size within size_max, and the levels reach from the shortest length to
+        // that of size_max.
         let index = (piece_length / PIECE_BYTES_MIN).trailing_zeros() as usize;
         let level = self.levels.swap_remove(index);
-        Content { digest: Digest(self.whole.finalize().into()), size: self.size, piece_length, pieces: level.finish() }
+        Content {
+            digest: Digest(self.whole.finalize().into()),
+            size: self.size,
+            piece_length,
+            pieces: level.finish(),
+        }
     }
 }
 

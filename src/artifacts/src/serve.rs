@@ -1,5 +1,5 @@
-//! Answers requests for content, whole or by range (RFC 9110, sections 13 and 14), in servers, caches and agents.
-//! Knows nothing of routes or permissions: the caller has checked them.
+//! Answers requests for content, whole or by range (RFC 9110, sections 13 and 14), in servers,
+//! caches and agents. Knows nothing of routes or permissions: the caller has checked them.
 
 use std::ops::Range;
 
@@ -18,11 +18,13 @@ use swell_model::digest::Digest;
 /// The body of an answer; at most one read's buffer (256 KiB) of it is in memory.
 pub type ContentBody = UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// The bytes of a digest never change, so clients need not ask again. Private, as access to them is checked.
+/// The bytes of a digest never change, so clients need not ask again. Private, as access to them is
+/// checked.
 const CACHE_CONTROL: &str = "private, max-age=31536000, immutable";
 
-/// Answers GET and HEAD for `digest`: 200, 206 for one range, 304 when the client has it, 404, 405, 416. Several ranges at once, and
-/// unknown forms of ranges, are answered with the whole, as RFC 9110 allows.
+/// Answers GET and HEAD for `digest`: 200, 206 for one range, 304 when the client has it, 404,
+/// 405, 416. Several ranges at once, and unknown forms of ranges, are answered with the whole, as
+/// RFC 9110 allows.
 pub async fn serve_content(
     store: &dyn ContentStore,
     digest: Digest,
@@ -32,8 +34,8 @@ pub async fn serve_content(
     serve(store, digest, None, headers, method).await
 }
 
-/// Like [`serve_content`], for an object whose size is known. A copy of another size is checked and set aside, and another copy is served
-/// where the store has one.
+/// Like [`serve_content`], for an object whose size is known. A copy of another size is checked and
+/// set aside, and another copy is served where the store has one.
 pub async fn serve_sized(
     store: &dyn ContentStore,
     expected: Stored,
@@ -43,7 +45,11 @@ pub async fn serve_sized(
     serve(store, expected.digest, Some(expected.size), headers, method).await
 }
 
-async fn find(store: &dyn ContentStore, digest: Digest, expected_size: Option<u64>) -> Result<Option<Stored>, StoreError> {
+async fn find(
+    store: &dyn ContentStore,
+    digest: Digest,
+    expected_size: Option<u64>,
+) -> Result<Option<Stored>, StoreError> {
     let found = store.stat(digest).await?;
     if found.zip(expected_size).is_none_or(|(stored, size)| stored.size == size) {
         return Ok(found);
@@ -60,7 +66,8 @@ async fn serve(
     method: &Method,
 ) -> Response<ContentBody> {
     if method != Method::GET && method != Method::HEAD {
-        let mut response = problem(StatusCode::METHOD_NOT_ALLOWED, "content is read with GET or HEAD");
+        let mut response =
+            problem(StatusCode::METHOD_NOT_ALLOWED, "content is read with GET or HEAD");
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
         return response;
     }
@@ -74,14 +81,18 @@ async fn serve(
         return with_content_headers(Response::new(empty()), StatusCode::NOT_MODIFIED, &etag, None);
     }
     // A range of other content than the client has a part of would be of no use to it.
-    let range_applies = headers.get(header::IF_RANGE).is_none_or(|tag| tag.as_bytes() == etag.as_bytes());
+    let range_applies =
+        headers.get(header::IF_RANGE).is_none_or(|tag| tag.as_bytes() == etag.as_bytes());
     // RFC 9110 14.2: Range means something with GET only.
     let range = headers.get(header::RANGE).filter(|_| range_applies && method == Method::GET);
     let (status, range) = match range.map_or(Asked::Whole, |range| parse_range(range, size)) {
         Asked::Whole => (StatusCode::OK, 0..size),
         Asked::Part(range) => (StatusCode::PARTIAL_CONTENT, range),
         Asked::Outside => {
-            let mut response = problem(StatusCode::RANGE_NOT_SATISFIABLE, &format!("{digest} has only {size} bytes"));
+            let mut response = problem(
+                StatusCode::RANGE_NOT_SATISFIABLE,
+                &format!("{digest} has only {size} bytes"),
+            );
             insert(&mut response, header::CONTENT_RANGE, &format!("bytes */{size}"));
             return response;
         }
@@ -94,9 +105,14 @@ async fn serve(
             Err(error) => return refusal(&error),
         }
     };
-    let mut response = with_content_headers(Response::new(body), status, &etag, Some(range.end - range.start));
+    let mut response =
+        with_content_headers(Response::new(body), status, &etag, Some(range.end - range.start));
     if status == StatusCode::PARTIAL_CONTENT {
-        insert(&mut response, header::CONTENT_RANGE, &format!("bytes {}-{}/{size}", range.start, range.end - 1));
+        insert(
+            &mut response,
+            header::CONTENT_RANGE,
+            &format!("bytes {}-{}/{size}", range.start, range.end - 1),
+        );
     }
     response
 }
@@ -115,7 +131,9 @@ fn parse_range(value: &HeaderValue, size: u64) -> Asked {
         let number = |text: &str| match text {
             "" => Some(None),
             // Only digits: `parse` would take a sign too.
-            digits if digits.bytes().all(|byte| byte.is_ascii_digit()) => digits.parse::<u64>().ok().map(Some),
+            digits if digits.bytes().all(|byte| byte.is_ascii_digit()) => {
+                digits.parse::<u64>().ok().map(Some)
+            }
             _ => None,
         };
         unit.eq_ignore_ascii_case("bytes").then_some((number(first.trim())?, number(last.trim())?))
@@ -133,7 +151,8 @@ fn parse_range(value: &HeaderValue, size: u64) -> Asked {
 
 /// Whether `If-None-Match` names `etag`, or anything.
 fn has_etag(headers: &HeaderMap, etag: &str) -> bool {
-    let values = headers.get_all(header::IF_NONE_MATCH).into_iter().filter_map(|value| value.to_str().ok());
+    let values =
+        headers.get_all(header::IF_NONE_MATCH).into_iter().filter_map(|value| value.to_str().ok());
     values
         .flat_map(|value| value.split(','))
         .map(str::trim)
@@ -190,7 +209,9 @@ fn problem(status: StatusCode, detail: &str) -> Response<ContentBody> {
     let body = serde_json::json!({
         "type": "about:blank", "title": status.canonical_reason().unwrap_or_default(), "status": status.as_u16(), "detail": detail,
     });
-    let mut response = Response::new(Full::new(Bytes::from(body.to_string())).map_err(|never| match never {}).boxed_unsync());
+    let mut response = Response::new(
+        Full::new(Bytes::from(body.to_string())).map_err(|never| match never {}).boxed_unsync(),
+    );
     *response.status_mut() = status;
     insert(&mut response, header::CONTENT_TYPE, "application/problem+json");
     response

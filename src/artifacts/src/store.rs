@@ -1,4 +1,5 @@
-//! The content store: bytes by their SHA-256. Knows nothing of what the bytes mean or who may read them.
+//! The content store: bytes by their SHA-256. Knows nothing of what the bytes mean or who may read
+//! them.
 //!
 //! - `interface`: what every store does
 //! - `embedded`, `layout`, `uploads`, `scrubbing`: one disk
@@ -29,8 +30,8 @@ mod tests;
 
 pub use embedded::Embedded;
 pub use interface::{
-    ByteStream, ContentStore, Scrubbed, ServerUsage, StoreError, Stored, Totals, UploadId, UploadIdError, Usage, is_lost,
-    read_small, stream_of,
+    ByteStream, ContentStore, Scrubbed, ServerUsage, StoreError, Stored, Totals, UploadId,
+    UploadIdError, Usage, is_lost, read_small, stream_of,
 };
 use interface::{LISTED_MAX, Result, check_range, first_of};
 pub use options::{ContentSettings, EmbeddedOptions};

@@ -73,10 +73,14 @@ pub struct Server {
 
 impl Server {
     pub async fn start(
-        handler: impl Fn(Request<Incoming>) -> BoxFuture<'static, Response<ContentBody>> + Send + Sync + 'static,
+        handler: impl Fn(Request<Incoming>) -> BoxFuture<'static, Response<ContentBody>>
+        + Send
+        + Sync
+        + 'static,
     ) -> Self {
         let handler: Arc<Handler> = Arc::new(handler);
-        let listener = tokio::net::TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
+        let listener =
+            tokio::net::TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let mut task = JoinSet::new();
         task.spawn(async move {
@@ -88,15 +92,20 @@ impl Server {
                     async move { Ok::<_, Infallible>(answer.await) }
                 });
                 // A connection that a test breaks is an error here, and meant to be.
-                open.spawn(async move { drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await) });
+                open.spawn(async move {
+                    drop(
+                        http1::Builder::new().serve_connection(TokioIo::new(stream), service).await,
+                    )
+                });
             }
         });
         Self { url, _task: task }
     }
 }
 
-/// A file system in memory of `bytes`, seen only through the returned path and gone with the descriptor: it is mounted in a mount namespace
-/// that ends with the thread that made it. `None`, with a message, without the right to mount.
+/// A file system in memory of `bytes`, seen only through the returned path and gone with the
+/// descriptor: it is mounted in a mount namespace that ends with the thread that made it. `None`,
+/// with a message, without the right to mount.
 pub fn small_disk(bytes: u64) -> Option<(OwnedFd, PathBuf)> {
     use nix::{fcntl, mount, sched};
     let dir = tempfile::tempdir().unwrap();
@@ -106,8 +115,18 @@ pub fn small_disk(bytes: u64) -> Option<(OwnedFd, PathBuf)> {
         let private = mount::MsFlags::MS_REC | mount::MsFlags::MS_PRIVATE;
         mount::mount(None::<&str>, "/", None::<&str>, private, None::<&str>)?;
         let options = format!("size={bytes}");
-        mount::mount(Some("tmpfs"), &path, Some("tmpfs"), mount::MsFlags::empty(), Some(options.as_str()))?;
-        fcntl::open(&path, fcntl::OFlag::O_DIRECTORY | fcntl::OFlag::O_CLOEXEC, nix::sys::stat::Mode::empty())
+        mount::mount(
+            Some("tmpfs"),
+            &path,
+            Some("tmpfs"),
+            mount::MsFlags::empty(),
+            Some(options.as_str()),
+        )?;
+        fcntl::open(
+            &path,
+            fcntl::OFlag::O_DIRECTORY | fcntl::OFlag::O_CLOEXEC,
+            nix::sys::stat::Mode::empty(),
+        )
     });
     match mounted.join().unwrap() {
         Ok(folder) => {

@@ -1,5 +1,6 @@
-//! Rules for the trees in artifacts, and opening their files without following symbolic links. The packer and the unpacker share these
-//! rules, so that whatever was packed can be unpacked. Knows nothing of tar.
+//! Rules for the trees in artifacts, and opening their files without following symbolic links. The
+//! packer and the unpacker share these rules, so that whatever was packed can be unpacked. Knows
+//! nothing of tar.
 
 use std::{
     io,
@@ -15,13 +16,16 @@ use nix::{
 
 /// The most entries (files, folders, links) of one artifact.
 pub(super) const ENTRIES_MAX: u64 = 1_000_000;
-/// The longest path below the artifact's root, in bytes: leaves 1 KiB of Linux's `PATH_MAX` (4096) for where it is unpacked.
+/// The longest path below the artifact's root, in bytes: leaves 1 KiB of Linux's `PATH_MAX` (4096)
+/// for where it is unpacked.
 pub(super) const PATH_BYTES_MAX: usize = 3072;
-/// The most bytes that all paths and targets of symbolic links of one artifact may have together: packer and unpacker hold them in memory.
+/// The most bytes that all paths and targets of symbolic links of one artifact may have together:
+/// packer and unpacker hold them in memory.
 pub(super) const NAMES_BYTES_MAX: u64 = 256 << 20;
 /// The longest name of one file, in bytes (`NAME_MAX`).
 const NAME_BYTES_MAX: usize = 255;
-/// The deepest folder. Removing a tree holds one descriptor a level open, and many systems allow 1024.
+/// The deepest folder. Removing a tree holds one descriptor a level open, and many systems
+/// allow 1024.
 pub(super) const DEPTH_MAX: usize = 128;
 
 /// Bytes of names so far and at most: [`NAMES_BYTES_MAX`] except in tests.
@@ -52,7 +56,8 @@ pub(super) fn as_path(bytes: &[u8]) -> PathBuf {
     PathBuf::from(std::ffi::OsStr::from_bytes(bytes))
 }
 
-/// Whether `path` may name an entry: relative, each part a plain name, within the bounds. The error says what is wrong with it.
+/// Whether `path` may name an entry: relative, each part a plain name, within the bounds. The error
+/// says what is wrong with it.
 pub(super) fn check_path(path: &[u8]) -> Result<(), &'static str> {
     if path.is_empty() {
         return Err("it is empty");
@@ -69,7 +74,9 @@ pub(super) fn check_path(path: &[u8]) -> Result<(), &'static str> {
         match name {
             b"" | b"." => return Err("it has an empty part or a `.`"),
             b".." => return Err("it has a `..`"),
-            name if name.len() > NAME_BYTES_MAX => return Err("a part of it is longer than 255 bytes"),
+            name if name.len() > NAME_BYTES_MAX => {
+                return Err("a part of it is longer than 255 bytes");
+            }
             name if name.contains(&0) => return Err("it contains a NUL byte"),
             _ => {}
         }
@@ -80,15 +87,18 @@ pub(super) fn check_path(path: &[u8]) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// The folders into which a link may lead by an absolute path, as those of a virtualenv do. A service sees all of them anyway.
-const LINKED_FOLDERS: [&str; 7] = ["/usr/", "/bin/", "/lib/", "/opt/", "/etc/alternatives/", "/out/", "/workspace/"];
+/// The folders into which a link may lead by an absolute path, as those of a virtualenv do. A
+/// service sees all of them anyway.
+const LINKED_FOLDERS: [&str; 7] =
+    ["/usr/", "/bin/", "/lib/", "/opt/", "/etc/alternatives/", "/out/", "/workspace/"];
 
 /// Whether the symbolic link at `path` may point to `target`.
 ///
-/// `..` is allowed only at the beginning of a target, and at most as often as the link is deep. The folder of a link is a real folder,
-/// so these first steps go exactly where they seem to; the names after them lead into real folders or through links that obey the same
-/// rule. By induction no chain of links leaves the root, except into [`LINKED_FOLDERS`]. A `..` after a name is refused because that name may itself be a link
-/// to a shallower place, from which `..` would leave.
+/// `..` is allowed only at the beginning of a target, and at most as often as the link is deep. The
+/// folder of a link is a real folder, so these first steps go exactly where they seem to; the names
+/// after them lead into real folders or through links that obey the same rule. By induction no
+/// chain of links leaves the root, except into [`LINKED_FOLDERS`]. A `..` after a name is refused
+/// because that name may itself be a link to a shallower place, from which `..` would leave.
 pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str> {
     if target.is_empty() {
         return Err("its target is empty");
@@ -107,7 +117,9 @@ pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str>
     let (mut ups, mut named) = (0, false);
     for part in target.split(|byte| *byte == b'/') {
         match part {
-            b".." if named => return Err("its target has a `..` after a name, which could lead out"),
+            b".." if named => {
+                return Err("its target has a `..` after a name, which could lead out");
+            }
             b".." => ups += 1,
             b"" | b"." => {}
             _ => named = true,
@@ -116,15 +128,17 @@ pub(super) fn check_link(path: &[u8], target: &[u8]) -> Result<(), &'static str>
     if ups > depth { Err("its target is outside the artifact") } else { Ok(()) }
 }
 
-/// A folder opened once, below which paths are resolved name by name without following links, whatever happens to the tree meanwhile.
-/// (`openat2` would do it in one call, but older kernels and some container engines refuse it.)
+/// A folder opened once, below which paths are resolved name by name without following links,
+/// whatever happens to the tree meanwhile. (`openat2` would do it in one call, but older kernels
+/// and some container engines refuse it.)
 pub(super) struct Root {
     top: Arc<OwnedFd>,
     /// The folder used last: entries come sorted, so it is nearly always the next one's too.
     last: Option<(Vec<u8>, Arc<OwnedFd>)>,
 }
 
-const FOLDER: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
+const FOLDER: OFlag =
+    OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 
 impl Root {
     /// Opens the folder at `path` itself; a link there is followed, since the caller chose it.
@@ -193,10 +207,19 @@ mod tests {
 
     #[test]
     fn links_stay_inside() {
-        for (path, target) in
-            [("a", "b"), ("d/a", "../b"), ("d/e/a", "../../b/c"), ("a", "./b/"), ("a", "/usr/bin/python3"), ("d/a", "..")]
-        {
-            assert_eq!(check_link(path.as_bytes(), target.as_bytes()), Ok(()), "{path} -> {target}");
+        for (path, target) in [
+            ("a", "b"),
+            ("d/a", "../b"),
+            ("d/e/a", "../../b/c"),
+            ("a", "./b/"),
+            ("a", "/usr/bin/python3"),
+            ("d/a", ".."),
+        ] {
+            assert_eq!(
+                check_link(path.as_bytes(), target.as_bytes()),
+                Ok(()),
+                "{path} -> {target}"
+            );
         }
         for (path, target) in [
             ("a", ""),

@@ -1,9 +1,11 @@
-//! Unpacks an artifact, or leaves nothing. The archive is treated as hostile, even after its digest was checked: whoever can build
-//! chooses its bytes. Knows nothing of releases. Synchronous: async callers use `spawn_blocking`.
+//! Unpacks an artifact, or leaves nothing. The archive is treated as hostile, even after its digest
+//! was checked: whoever can build chooses its bytes. Knows nothing of releases. Synchronous: async
+//! callers use `spawn_blocking`.
 //!
-//! No link is followed: each folder is opened name by name without links, each file is created anew, so a second entry of one name is
-//! an error and no entry can write through an earlier one. Modes become 0755 or 0644, owner is who unpacks; set-id and sticky bits,
-//! devices, fifos, extended headers and sparse files are refused, since [`super::pack`] never writes them.
+//! No link is followed: each folder is opened name by name without links, each file is created
+//! anew, so a second entry of one name is an error and no entry can write through an earlier one.
+//! Modes become 0755 or 0644, owner is who unpacks; set-id and sticky bits, devices, fifos,
+//! extended headers and sparse files are refused, since [`super::pack`] never writes them.
 
 mod disk;
 mod inspect;
@@ -51,9 +53,11 @@ impl Limits {
         Self { unpacked_bytes_max: manifest.unpacked_size, expected, ..Self::of_any() }
     }
 
-    /// The bounds of an archive of `size` bytes without a manifest: reading it costs in proportion to what sending it did.
+    /// The bounds of an archive of `size` bytes without a manifest: reading it costs in proportion
+    /// to what sending it did.
     pub fn of_upload(size: u64) -> Self {
-        let unpacked_bytes_max = size.saturating_mul(EXPANSION_MAX).clamp(ANY_EXPANSION_BYTES, CONTENT_BYTES_MAX);
+        let unpacked_bytes_max =
+            size.saturating_mul(EXPANSION_MAX).clamp(ANY_EXPANSION_BYTES, CONTENT_BYTES_MAX);
         Self { unpacked_bytes_max, ..Self::of_any() }
     }
 
@@ -94,19 +98,25 @@ pub enum UnpackError {
     #[error("the archive holds `{}` twice, which is refused", .0.display())]
     Duplicate(PathBuf),
     /// More than the limits allow.
-    #[error("the archive holds more than the {0} bytes allowed: it does not match its manifest, or is a decompression bomb")]
+    #[error(
+        "the archive holds more than the {0} bytes allowed: it does not match its manifest, or is a decompression bomb"
+    )]
     TooLarge(u64),
     /// More than the limits allow.
     #[error("the archive holds more than the {0} entries allowed")]
     TooMany(u64),
     /// Longer names than any artifact may have.
-    #[error("the paths and link targets in the archive have more than {0} bytes together, which is refused")]
+    #[error(
+        "the paths and link targets in the archive have more than {0} bytes together, which is refused"
+    )]
     TooManyNames(u64),
     /// Not an archive, or only a part of one.
     #[error("the archive is damaged: {0}; fetch it again")]
     Damaged(String),
     /// It does not match its manifest.
-    #[error("the archive unpacks to {found} ({found_size} bytes), its manifest says {expected} ({expected_size} bytes)")]
+    #[error(
+        "the archive unpacks to {found} ({found_size} bytes), its manifest says {expected} ({expected_size} bytes)"
+    )]
     Mismatch { expected: Digest, expected_size: u64, found: Digest, found_size: u64 },
     /// The disk has too little room.
     #[error(transparent)]
@@ -121,12 +131,14 @@ pub enum UnpackError {
 
 type Result<T, E = UnpackError> = std::result::Result<T, E>;
 
-/// The longest distance back that a compressed frame may refer to, as a power of two: 8 MiB of memory. The packer's is 2 MiB.
+/// The longest distance back that a compressed frame may refer to, as a power of two: 8 MiB of
+/// memory. The packer's is 2 MiB.
 const WINDOW_LOG_MAX: u32 = 23;
 
-/// Unpacks the artifact from `reader` to the new folder `dest`, whose parent must exist. It is built in `.<name>.partial` beside it, synced,
-/// and renamed when all of it has been checked; what an interrupted call left there is removed by the next. Two calls for one `dest`
-/// must not run at once.
+/// Unpacks the artifact from `reader` to the new folder `dest`, whose parent must exist. It is
+/// built in `.<name>.partial` beside it, synced, and renamed when all of it has been checked; what
+/// an interrupted call left there is removed by the next. Two calls for one `dest` must not run at
+/// once.
 pub fn unpack(reader: impl Read, dest: &Path, limits: &Limits) -> Result<Unpacked> {
     let io = |action, path: &Path| {
         let path = path.to_owned();
@@ -143,12 +155,15 @@ pub fn unpack(reader: impl Read, dest: &Path, limits: &Limits) -> Result<Unpacke
     partial_name.push(name);
     partial_name.push(".partial");
     let partial = parent.join(partial_name);
-    remove_in_place(&partial).map_err(io("remove what an interrupted attempt left at", &partial))?;
+    remove_in_place(&partial)
+        .map_err(io("remove what an interrupted attempt left at", &partial))?;
     let expected_size = limits.expected.map_or(0, |(_, size)| size);
     match disk_space::check_space(parent, expected_size) {
         Ok(()) => {}
         Err(SpaceError::NoSpace(error)) => return Err(error.into()),
-        Err(SpaceError::Unknown { path, source }) => return Err(io("ask for the space of", &path)(source)),
+        Err(SpaceError::Unknown { path, source }) => {
+            return Err(io("ask for the space of", &path)(source));
+        }
     }
 
     fs::DirBuilder::new().mode(0o700).create(&partial).map_err(io("create", &partial))?;
@@ -162,8 +177,9 @@ pub fn unpack(reader: impl Read, dest: &Path, limits: &Limits) -> Result<Unpacke
     Ok(unpacked)
 }
 
-/// Needs no free space, so it cleans up after an archive that filled the disk; `swell_system::removal` moves folders, which may take
-/// some. The modes and depths for which that is made do not occur here.
+/// Needs no free space, so it cleans up after an archive that filled the disk;
+/// `swell_system::removal` moves folders, which may take some. The modes and depths for which that
+/// is made do not occur here.
 fn remove_in_place(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
@@ -185,8 +201,8 @@ impl Drop for RemoveOnDrop {
     }
 }
 
-/// Reads an archive without writing: whatever [`unpack`] would refuse is refused here, before it is deployed. Memory: at most the
-/// names, 256 MiB, and about 100 bytes an entry.
+/// Reads an archive without writing: whatever [`unpack`] would refuse is refused here, before it is
+/// deployed. Memory: at most the names, 256 MiB, and about 100 bytes an entry.
 pub fn inspect(reader: impl Read, limits: &Limits) -> Result<Unpacked> {
     read_archive(reader, limits, &mut inspect::Seen::default())
 }
@@ -200,9 +216,16 @@ fn lay_out(reader: impl Read, partial: &Path, limits: &Limits) -> Result<Unpacke
 
 fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> Result<Unpacked> {
     let damaged = |error: io::Error| damaged(&error);
-    let mut decoder = zstd::Decoder::with_buffer(BufReader::with_capacity(128 << 10, reader)).map_err(damaged)?.single_frame();
+    let mut decoder = zstd::Decoder::with_buffer(BufReader::with_capacity(128 << 10, reader))
+        .map_err(damaged)?
+        .single_frame();
     decoder.window_log_max(WINDOW_LOG_MAX).map_err(damaged)?;
-    let mut archive = Archive::new(HashedRead { inner: decoder, hash: Sha256::new(), size: 0, size_max: limits.bytes_max() });
+    let mut archive = Archive::new(HashedRead {
+        inner: decoder,
+        hash: Sha256::new(),
+        size: 0,
+        size_max: limits.bytes_max(),
+    });
     let (mut entries, mut files) = (0, 0);
     let (mut names, mut budget) = (LongNames::default(), NamesBudget::of(limits.names_bytes_max));
     // Raw, because the library would read a long name of any length into memory.
@@ -236,7 +259,12 @@ fn read_archive(reader: impl Read, limits: &Limits, place: &mut impl Place) -> R
     if let Some((expected, expected_size)) = limits.expected
         && (expected, expected_size) != (digest, size)
     {
-        return Err(UnpackError::Mismatch { expected, expected_size, found: digest, found_size: size });
+        return Err(UnpackError::Mismatch {
+            expected,
+            expected_size,
+            found: digest,
+            found_size: size,
+        });
     }
     if files == 0 {
         return Err(UnpackError::Damaged("it holds no file".to_owned()));
@@ -276,7 +304,11 @@ impl<R: Read> HashedRead<R> {
             match self.read(&mut buffer).map_err(|error| damaged(&error))? {
                 0 => return Ok(()),
                 read if buffer[..read].iter().all(|byte| *byte == 0) => {}
-                _ => return Err(UnpackError::Damaged("something follows the end of the tar".to_owned())),
+                _ => {
+                    return Err(UnpackError::Damaged(
+                        "something follows the end of the tar".to_owned(),
+                    ));
+                }
             }
         }
     }
@@ -331,7 +363,9 @@ impl LongNames {
         let header = entry.header();
         let path = self.path.take().unwrap_or_else(|| header.path_bytes().into_owned());
         let link = self.link.take();
-        let link = link.unwrap_or_else(|| header.link_name_bytes().map(|link| link.into_owned()).unwrap_or_default());
+        let link = link.unwrap_or_else(|| {
+            header.link_name_bytes().map(|link| link.into_owned()).unwrap_or_default()
+        });
         (path, link)
     }
 
@@ -360,7 +394,11 @@ trait Place {
 }
 
 /// Gives the content of a file in parts, and is an error when it is not `size` bytes.
-fn each_chunk(content: &mut dyn Read, size: u64, mut each: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+fn each_chunk(
+    content: &mut dyn Read,
+    size: u64,
+    mut each: impl FnMut(&[u8]) -> Result<()>,
+) -> Result<()> {
     let mut buffer = vec![0; size.clamp(1, 256 << 10) as usize];
     let mut seen = 0;
     loop {

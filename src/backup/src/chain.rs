@@ -1,4 +1,5 @@
-//! The hash chain over the events of a backup, which may have gaps. Knows nothing of where they come from.
+//! The hash chain over the events of a backup, which may have gaps. Knows nothing of where they
+//! come from.
 
 use swell_model::{
     digest::Digest,

@@ -1,4 +1,5 @@
-//! The recovery point and the objects that belong to a state. Blocking, on a thread of the runtime. Knows nothing of files.
+//! The recovery point and the objects that belong to a state. Blocking, on a thread of the runtime.
+//! Knows nothing of files.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,20 +21,39 @@ use swell_model::{
 };
 use swell_storage::View;
 
-/// How many objects are asked for at once: each answer may take a round trip to a bucket or another server.
+/// How many objects are asked for at once: each answer may take a round trip to a bucket or another
+/// server.
 const STATS_AT_ONCE: usize = 32;
 
 /// Describes the moment that `view` shows.
 pub fn recovery_point(view: &View) -> Result<RecoveryPoint> {
     let Cluster { generation, epoch, clock, last_event, event_head, .. } = Cluster::load(view)?;
-    let servers = Servers::load(view)?.members.into_iter().map(|(id, server)| (id, server.info.api_address)).collect();
-    Ok(RecoveryPoint { at: clock.now, generation, term: epoch.0, index: view.applied(), last_event, event_head, servers })
+    let servers = Servers::load(view)?
+        .members
+        .into_iter()
+        .map(|(id, server)| (id, server.info.api_address))
+        .collect();
+    Ok(RecoveryPoint {
+        at: clock.now,
+        generation,
+        term: epoch.0,
+        index: view.applied(),
+        last_event,
+        event_head,
+        servers,
+    })
 }
 
-/// The objects that a backup of `view` holds, and the number of lists of the archive that could not be followed.
-pub(crate) fn essential_objects(view: &View, content: &Arc<dyn ContentStore>) -> Result<(BTreeSet<Digest>, u64)> {
+/// The objects that a backup of `view` holds, and the number of lists of the archive that could not
+/// be followed.
+pub(crate) fn essential_objects(
+    view: &View,
+    content: &Arc<dyn ContentStore>,
+) -> Result<(BTreeSet<Digest>, u64)> {
     let (mut objects, mut unreadable) = (essential_content(view)?, 0);
-    for ArchiveSegment { summary, .. } in view.scan::<ArchiveSegment>(&Scan::all(), SCAN_RECORDS_MAX)? {
+    for ArchiveSegment { summary, .. } in
+        view.scan::<ArchiveSegment>(&Scan::all(), SCAN_RECORDS_MAX)?
+    {
         let mut reader = SegmentReader::new(Arc::clone(content), Limits::of_background_work());
         match Handle::current().block_on(list::below(&mut reader, vec![summary])) {
             Ok(listed) => objects.extend(listed),
@@ -50,11 +70,16 @@ pub(crate) fn essential_objects(view: &View, content: &Arc<dyn ContentStore>) ->
 /// Counts the objects that the cluster of `view` needs and `content` lacks.
 pub fn count_missing_objects(view: &View, content: &Arc<dyn ContentStore>) -> Result<u64> {
     let (objects, unreadable) = essential_objects(view, content)?;
-    let is_stored = move |digest: Digest| async move { content.stat(digest).await.map(|stored| stored.is_some()) };
+    let is_stored = move |digest: Digest| async move {
+        content.stat(digest).await.map(|stored| stored.is_some())
+    };
     Ok(unreadable + Handle::current().block_on(count_missing(objects, is_stored))?)
 }
 
-async fn count_missing<F>(objects: BTreeSet<Digest>, is_stored: impl FnMut(Digest) -> F) -> Result<u64>
+async fn count_missing<F>(
+    objects: BTreeSet<Digest>,
+    is_stored: impl FnMut(Digest) -> F,
+) -> Result<u64>
 where
     F: Future<Output = std::result::Result<bool, StoreError>>,
 {
@@ -76,13 +101,17 @@ mod tests {
 
     #[tokio::test]
     async fn missing_objects_are_looked_for_many_at_a_time() {
-        let objects = (0..2 * STATS_AT_ONCE).map(|number| Digest::of(&number.to_le_bytes())).collect();
+        let objects =
+            (0..2 * STATS_AT_ONCE).map(|number| Digest::of(&number.to_le_bytes())).collect();
         let (together, stored) = (&Barrier::new(STATS_AT_ONCE), Digest::of(&0_usize.to_le_bytes()));
         let is_stored = move |digest: Digest| async move {
             together.wait().await;
             Ok::<_, StoreError>(digest == stored)
         };
-        let missing = timeout(Duration::from_secs(5), count_missing(objects, is_stored)).await.unwrap().unwrap();
+        let missing = timeout(Duration::from_secs(5), count_missing(objects, is_stored))
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(missing, 2 * STATS_AT_ONCE as u64 - 1);
     }
 }

@@ -1,4 +1,5 @@
-//! A running server writes a backup, from one view of its state and without holding up anything else. Knows nothing of who asks.
+//! A running server writes a backup, from one view of its state and without holding up anything
+//! else. Knows nothing of who asks.
 
 use std::{
     io::{self, BufWriter, Write},
@@ -58,7 +59,12 @@ pub struct Backups {
 impl Backups {
     /// Backups of `node` and `content`. `seal_key` is the content of its file.
     pub fn new(node: Node, content: Arc<dyn ContentStore>, seal_key: String) -> Self {
-        Self { node, content, seal_key: Arc::new(Zeroizing::new(seal_key)), streams: Arc::new(Semaphore::new(1)) }
+        Self {
+            node,
+            content,
+            seal_key: Arc::new(Zeroizing::new(seal_key)),
+            streams: Arc::new(Semaphore::new(1)),
+        }
     }
 
     /// Returns the seal key, once the audit says who got it.
@@ -69,37 +75,51 @@ impl Backups {
 
     /// Streams a backup. The stream ends without an error only if the backup is whole and recorded.
     pub async fn stream(&self, recipients: Recipients, by: Principal) -> Result<ByteStream> {
-        let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| BackupError::Busy)?;
+        let permit =
+            Arc::clone(&self.streams).try_acquire_owned().map_err(|_| BackupError::Busy)?;
         let view = self.begin(by.clone()).await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_WAITING);
         let (writer, recorder) = (self.clone(), self.clone());
         let written = spawn_blocking(move || {
             let _permit = permit;
-            writer.write(view, &recipients, BufWriter::with_capacity(CHUNK_BYTES, ChunkSender(sender)))
+            writer.write(
+                view,
+                &recipients,
+                BufWriter::with_capacity(CHUNK_BYTES, ChunkSender(sender)),
+            )
         });
         let recorded = async move { recorder.record(&written.await??, by).await };
         let failure = stream::once(recorded).filter_map(|recorded: Result<()>| {
-            let error = recorded.err().inspect(|error| tracing::warn!(%error, "failed to send a backup"));
+            let error =
+                recorded.err().inspect(|error| tracing::warn!(%error, "failed to send a backup"));
             std::future::ready(error.map(|error| Err(io::Error::other(error.to_string()))))
         });
         Ok(stream::poll_fn(move |context| chunks.poll_recv(context)).map(Ok).chain(failure).boxed())
     }
 
-    /// Returns the state to back up. The audit lists the attempt first, since a part of a backup already holds the seal key.
+    /// Returns the state to back up. The audit lists the attempt first, since a part of a backup
+    /// already holds the seal key.
     pub(crate) async fn begin(&self, by: Principal) -> Result<View> {
         let begun = self.node.propose(Proposal::new(ClusterAction::BeginBackup, by)).await?;
         Ok(self.node.wait_applied(begun.index).await?)
     }
 
     pub(crate) async fn record(&self, manifest: &BackupManifest, by: Principal) -> Result<()> {
-        let action =
-            ClusterAction::RecordBackup { manifest: manifest.digest(), missing_objects: manifest.totals.missing_objects };
+        let action = ClusterAction::RecordBackup {
+            manifest: manifest.digest(),
+            missing_objects: manifest.totals.missing_objects,
+        };
         self.node.propose(Proposal::new(action, by)).await?;
         Ok(())
     }
 
     /// Writes a backup of `view`. Blocks its thread, which must be one of the runtime.
-    pub(crate) fn write(&self, view: View, recipients: &Recipients, out: impl Write) -> Result<BackupManifest> {
+    pub(crate) fn write(
+        &self,
+        view: View,
+        recipients: &Recipients,
+        out: impl Write,
+    ) -> Result<BackupManifest> {
         let mut writer = Writer::new(out, recipients, &recovery_point(&view)?)?;
         writer.frame(Section::SealKey, self.seal_key.as_bytes())?;
         // First, since the view does not keep the archiver from removing them.
@@ -123,7 +143,9 @@ impl Backups {
         // Events show a moment after the state that they led to.
         let mut shown = self.node.last_event();
         let is_shown = async { shown.wait_for(|shown| *shown >= cluster.last_event).await.is_ok() };
-        Handle::current().block_on(timeout(STALL_MAX, is_shown)).map_err(|error| BackupError::Write(error.into()))?;
+        Handle::current()
+            .block_on(timeout(STALL_MAX, is_shown))
+            .map_err(|error| BackupError::Write(error.into()))?;
         Ok(())
     }
 
@@ -141,10 +163,15 @@ impl Backups {
             return Ok(());
         };
         writer.value(Section::Object, &(digest, stored.size))?;
-        let (mut chunks, mut hash) = (runtime.block_on(self.content.get_range(digest, 0..stored.size))?, Sha256::new());
+        let (mut chunks, mut hash) =
+            (runtime.block_on(self.content.get_range(digest, 0..stored.size))?, Sha256::new());
         let next = |chunks: &mut ByteStream| {
-            let chunk = runtime.block_on(timeout(STALL_MAX, chunks.try_next())).unwrap_or_else(|late| Err(late.into()));
-            chunk.inspect_err(|error| tracing::warn!(%digest, %error, "failed to read content for a backup"))
+            let chunk = runtime
+                .block_on(timeout(STALL_MAX, chunks.try_next()))
+                .unwrap_or_else(|late| Err(late.into()));
+            chunk.inspect_err(
+                |error| tracing::warn!(%digest, %error, "failed to read content for a backup"),
+            )
         };
         while let Ok(Some(chunk)) = next(&mut chunks) {
             hash.update(&chunk);
@@ -169,8 +196,13 @@ impl Backups {
     }
 }
 
-/// Writes the events that led to `cluster`. Checks their chain as a restore will, so that no backup counts which a restore would refuse.
-pub(crate) fn write_events(writer: &mut Writer<impl Write>, store: &EventStore, cluster: &Cluster) -> Result<()> {
+/// Writes the events that led to `cluster`. Checks their chain as a restore will, so that no backup
+/// counts which a restore would refuse.
+pub(crate) fn write_events(
+    writer: &mut Writer<impl Write>,
+    store: &EventStore,
+    cluster: &Cluster,
+) -> Result<()> {
     let (mut after, mut chain) = (cluster.events_archived_to, Chain::new());
     if after != EventSeq::default() {
         chain.skip();
@@ -179,9 +211,14 @@ pub(crate) fn write_events(writer: &mut Writer<impl Write>, store: &EventStore, 
     while after < cluster.last_event {
         let (mut events, gap_end) = match store.range(after, EVENTS_AT_ONCE) {
             Ok(events) => (events, cluster.last_event),
-            // They are in a segment that the view does not name, so the backup would have them nowhere.
-            Err(EventsError::Gone { .. }) if store.forgotten() > after => return Err(BackupError::Archived),
-            Err(EventsError::Gone { resume_after, .. }) => (Vec::new(), resume_after.min(cluster.last_event)),
+            // They are in a segment that the view does not name, so the backup would have them
+            // nowhere.
+            Err(EventsError::Gone { .. }) if store.forgotten() > after => {
+                return Err(BackupError::Archived);
+            }
+            Err(EventsError::Gone { resume_after, .. }) => {
+                (Vec::new(), resume_after.min(cluster.last_event))
+            }
             Err(EventsError::Fetching) => return Err(BackupError::Behind),
             Err(EventsError::Storage(error)) => return Err(error.into()),
         };
@@ -197,14 +234,19 @@ pub(crate) fn write_events(writer: &mut Writer<impl Write>, store: &EventStore, 
             writer.value(Section::Events, &events)?;
         }
     }
-    if chain.may_end_at(cluster.event_head) { Ok(()) } else { Err(BackupError::BrokenChain(cluster.last_event)) }
+    if chain.may_end_at(cluster.event_head) {
+        Ok(())
+    } else {
+        Err(BackupError::BrokenChain(cluster.last_event))
+    }
 }
 
 struct ChunkSender(mpsc::Sender<Bytes>);
 
 impl Write for ChunkSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = Handle::current().block_on(self.0.send_timeout(Bytes::copy_from_slice(bytes), STALL_MAX));
+        let sent = Handle::current()
+            .block_on(self.0.send_timeout(Bytes::copy_from_slice(bytes), STALL_MAX));
         sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the client does not read it"))
     }
 

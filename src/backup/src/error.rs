@@ -12,25 +12,37 @@ pub(crate) type Result<T, E = BackupError> = std::result::Result<T, E>;
 /// Why a backup cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    #[error("the file is damaged, cut short or no backup: {0}; use another copy or an older backup")]
+    #[error(
+        "the file is damaged, cut short or no backup: {0}; use another copy or an older backup"
+    )]
     Damaged(String),
-    #[error("the backup has the section {0:?}, which this version does not know; use the version of swell that created it")]
+    #[error(
+        "the backup has the section {0:?}, which this version does not know; use the version of swell that created it"
+    )]
     UnknownSection(String),
-    #[error("this recovery key does not open the backup; use the key of one of its recipients, or another copy of the file")]
+    #[error(
+        "this recovery key does not open the backup; use the key of one of its recipients, or another copy of the file"
+    )]
     WrongKey,
     #[error("{} holds no recovery key; name the secret file that `swell backup keygen` wrote", .0.display())]
     NoKey(PathBuf),
-    #[error("a backup needs 1 to {0} public keys that begin with `age1pq1`; `swell backup keygen` writes one into a .pub file")]
+    #[error(
+        "a backup needs 1 to {0} public keys that begin with `age1pq1`; `swell backup keygen` writes one into a .pub file"
+    )]
     Recipients(usize),
     #[error("`every` must be at least a second, and `keep` at least 1")]
     Schedule,
     #[error("this server is sending another backup")]
     Busy,
-    #[error("this server is still fetching earlier events from the others; try again, or ask another")]
+    #[error(
+        "this server is still fetching earlier events from the others; try again, or ask another"
+    )]
     Behind,
     #[error("events moved to the archive while the backup was written; try again")]
     Archived,
-    #[error("the events of this server do not form a chain, at {0}; back up at another server, and replace this one")]
+    #[error(
+        "the events of this server do not form a chain, at {0}; back up at another server, and replace this one"
+    )]
     BrokenChain(EventSeq),
     #[error("failed to write the backup: {0}")]
     Write(io::Error),

@@ -1,5 +1,6 @@
-//! The file of a backup: frames, compressed with zstd and encrypted with age. A frame is the name of its section and a payload, each after its
-//! length. The last one is the manifest, with the hash of each section. No path is in it. Knows nothing of what payloads mean.
+//! The file of a backup: frames, compressed with zstd and encrypted with age. A frame is the name
+//! of its section and a payload, each after its length. The last one is the manifest, with the hash
+//! of each section. No path is in it. Knows nothing of what payloads mean.
 
 use std::{
     collections::BTreeMap,
@@ -63,8 +64,19 @@ impl Section {
     }
 
     fn named(name: &[u8]) -> Result<Self> {
-        let fixed = [Self::Point, Self::SealKey, Self::Events, Self::Gap, Self::Object, Self::Content, Self::Manifest];
-        let found = fixed.into_iter().chain(Table::ALL.map(Self::State)).find(|section| section.name().as_bytes() == name);
+        let fixed = [
+            Self::Point,
+            Self::SealKey,
+            Self::Events,
+            Self::Gap,
+            Self::Object,
+            Self::Content,
+            Self::Manifest,
+        ];
+        let found = fixed
+            .into_iter()
+            .chain(Table::ALL.map(Self::State))
+            .find(|section| section.name().as_bytes() == name);
         found.ok_or_else(|| BackupError::UnknownSection(String::from_utf8_lossy(name).into_owned()))
     }
 }
@@ -82,7 +94,10 @@ impl Hashes {
     }
 
     pub fn finish(self) -> BTreeMap<String, Digest> {
-        self.0.into_iter().map(|(section, hash)| (section.name().to_owned(), Digest(hash.finalize().into()))).collect()
+        self.0
+            .into_iter()
+            .map(|(section, hash)| (section.name().to_owned(), Digest(hash.finalize().into())))
+            .collect()
     }
 }
 
@@ -97,13 +112,21 @@ pub(crate) struct Writer<W: Write> {
 impl<W: Write> Writer<W> {
     pub fn new(out: W, recipients: &Recipients, point: &RecoveryPoint) -> Result<Self> {
         let begin = || {
-            let encryptor = Encryptor::with_recipients(recipients.0.iter().map(|key| key as &dyn age::Recipient));
-            let encrypted = encryptor.map_err(|error| io::Error::other(error.to_string()))?.wrap_output(out)?;
+            let encryptor = Encryptor::with_recipients(
+                recipients.0.iter().map(|key| key as &dyn age::Recipient),
+            );
+            let encrypted =
+                encryptor.map_err(|error| io::Error::other(error.to_string()))?.wrap_output(out)?;
             let mut out = zstd::Encoder::new(encrypted, COMPRESSION_LEVEL)?;
             out.write_all(&MAGIC).map(|()| out)
         };
         let out = begin().map_err(BackupError::Write)?;
-        let mut writer = Self { out, hashes: Hashes::default(), point: point.clone(), totals: BackupTotals::default() };
+        let mut writer = Self {
+            out,
+            hashes: Hashes::default(),
+            point: point.clone(),
+            totals: BackupTotals::default(),
+        };
         writer.value(Section::Point, point)?;
         Ok(writer)
     }
@@ -111,15 +134,25 @@ impl<W: Write> Writer<W> {
     pub fn frame(&mut self, section: Section, payload: &[u8]) -> Result<()> {
         let name = section.name();
         if payload.len() > FRAME_BYTES_MAX {
-            return Err(BackupError::Write(io::Error::other(format!("a record of {name} is too large to be read back"))));
+            return Err(BackupError::Write(io::Error::other(format!(
+                "a record of {name} is too large to be read back"
+            ))));
         }
         self.hashes.add(section, payload);
-        let head = [&[name.len() as u8][..], name.as_bytes(), &(payload.len() as u32).to_be_bytes()].concat();
-        self.out.write_all(&head).and_then(|()| self.out.write_all(payload)).map_err(BackupError::Write)
+        let head =
+            [&[name.len() as u8][..], name.as_bytes(), &(payload.len() as u32).to_be_bytes()]
+                .concat();
+        self.out
+            .write_all(&head)
+            .and_then(|()| self.out.write_all(payload))
+            .map_err(BackupError::Write)
     }
 
     pub fn value(&mut self, section: Section, value: &impl Serialize) -> Result<()> {
-        self.frame(section, &codec::encode(value).map_err(|error| BackupError::Write(io::Error::other(error)))?)
+        self.frame(
+            section,
+            &codec::encode(value).map_err(|error| BackupError::Write(io::Error::other(error)))?,
+        )
     }
 
     /// Writes the manifest, without which the file is refused.
@@ -127,7 +160,11 @@ impl<W: Write> Writer<W> {
         let sections = std::mem::take(&mut self.hashes).finish();
         let manifest = BackupManifest { point: self.point.clone(), sections, totals: self.totals };
         self.value(Section::Manifest, &manifest)?;
-        self.out.finish().and_then(StreamWriter::finish).and_then(|mut out| out.flush()).map_err(BackupError::Write)?;
+        self.out
+            .finish()
+            .and_then(StreamWriter::finish)
+            .and_then(|mut out| out.flush())
+            .map_err(BackupError::Write)?;
         Ok(manifest)
     }
 }
@@ -142,12 +179,17 @@ impl Reader {
     pub fn new(mut input: impl Read + 'static, key: &RecoveryKey) -> Result<Self> {
         let mut head = Vec::new();
         input.by_ref().take(AGE_HEADER_BYTES_MAX).read_to_end(&mut head).map_err(damaged)?;
-        Decryptor::new_buffered(&head[..]).map_err(|_| damaged("it does not begin with a header of age"))?;
-        let decryptor = Decryptor::new_buffered(BufReader::new(io::Cursor::new(head).chain(input))).map_err(damaged)?;
-        let decrypted = decryptor.decrypt(std::iter::once(&key.0 as &dyn age::Identity)).map_err(|error| match error {
-            DecryptError::NoMatchingKeys => BackupError::WrongKey,
-            error => damaged(error),
-        })?;
+        Decryptor::new_buffered(&head[..])
+            .map_err(|_| damaged("it does not begin with a header of age"))?;
+        let decryptor = Decryptor::new_buffered(BufReader::new(io::Cursor::new(head).chain(input)))
+            .map_err(damaged)?;
+        let decrypted =
+            decryptor.decrypt(std::iter::once(&key.0 as &dyn age::Identity)).map_err(|error| {
+                match error {
+                    DecryptError::NoMatchingKeys => BackupError::WrongKey,
+                    error => damaged(error),
+                }
+            })?;
         let mut input = zstd::Decoder::new(decrypted).map_err(damaged)?;
         input.window_log_max(WINDOW_LOG_MAX).map_err(damaged)?;
         let mut reader = Self { input: Box::new(input), hashes: Hashes::default() };
@@ -168,7 +210,10 @@ impl Reader {
 
     /// Reads bytes after their length, which takes `width` bytes.
     fn field(&mut self, width: usize) -> Result<Vec<u8>> {
-        let length = self.bytes(width)?.into_iter().fold(0, |length, byte| (length << 8) | usize::from(byte));
+        let length = self
+            .bytes(width)?
+            .into_iter()
+            .fold(0, |length, byte| (length << 8) | usize::from(byte));
         self.bytes(length)
     }
 

@@ -1,4 +1,5 @@
-//! Recovery keys and recipients, in the files and the hybrid post-quantum form of age. Servers hold only recipients.
+//! Recovery keys and recipients, in the files and the hybrid post-quantum form of age. Servers hold
+//! only recipients.
 
 use std::{
     fs::{self, File},
@@ -21,25 +22,32 @@ const KEY_FILE_BYTES_MAX: usize = 16 << 10;
 pub struct RecoveryKey(pub(crate) pq::Identity);
 
 impl RecoveryKey {
-    /// Writes a new key to `path`, which must not exist, and its public half beside it. Returns the path of that.
+    /// Writes a new key to `path`, which must not exist, and its public half beside it. Returns the
+    /// path of that.
     pub fn generate(path: &Path) -> Result<PathBuf> {
         let (key, public) = (pq::Identity::generate(), path.with_added_extension("pub"));
         let write = |path: &Path, mode: u32, line: &str| {
             let file = File::options().write(true).create_new(true).mode(mode).open(path);
-            file.and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.sync_all())).map_err(failed("create", path))
+            file.and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.sync_all()))
+                .map_err(failed("create", path))
         };
         write(path, 0o400, key.to_string().expose_secret())?;
         // A key beside the public half of another would be trusted to open its backups.
-        write(&public, 0o644, &key.to_public().to_string()).inspect_err(|_| drop(fs::remove_file(path)))?;
+        write(&public, 0o644, &key.to_public().to_string())
+            .inspect_err(|_| drop(fs::remove_file(path)))?;
         Ok(public)
     }
 
     /// Reads the first key of a file.
     pub fn read(path: &Path) -> Result<Self> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(KEY_FILE_BYTES_MAX));
-        let read = File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX as u64).read_to_end(&mut bytes));
+        let read = File::open(path)
+            .and_then(|file| file.take(KEY_FILE_BYTES_MAX as u64).read_to_end(&mut bytes));
         read.map_err(failed("read", path))?;
-        let key = str::from_utf8(&bytes).unwrap_or_default().lines().find_map(|line| line.trim().parse().ok());
+        let key = str::from_utf8(&bytes)
+            .unwrap_or_default()
+            .lines()
+            .find_map(|line| line.trim().parse().ok());
         key.map(Self).ok_or_else(|| BackupError::NoKey(path.to_owned()))
     }
 }
@@ -51,8 +59,12 @@ pub struct Recipients(pub(crate) Vec<pq::Recipient>);
 impl Recipients {
     /// Parses public keys. The error repeats none of them, since one may be a secret.
     pub fn parse(keys: &[String]) -> Result<Self> {
-        let parsed: Option<Vec<_>> = keys.iter().take(RECIPIENTS_MAX + 1).map(|key| key.parse().ok()).collect();
-        parsed.filter(|keys| (1..=RECIPIENTS_MAX).contains(&keys.len())).map(Self).ok_or(BackupError::Recipients(RECIPIENTS_MAX))
+        let parsed: Option<Vec<_>> =
+            keys.iter().take(RECIPIENTS_MAX + 1).map(|key| key.parse().ok()).collect();
+        parsed
+            .filter(|keys| (1..=RECIPIENTS_MAX).contains(&keys.len()))
+            .map(Self)
+            .ok_or(BackupError::Recipients(RECIPIENTS_MAX))
     }
 
     pub(crate) fn read(files: &[PathBuf]) -> Result<Self> {

@@ -1,4 +1,5 @@
-//! Backups of a cluster as one encrypted file, and their way back into a data folder. Knows nothing of HTTP or of certificates.
+//! Backups of a cluster as one encrypted file, and their way back into a data folder. Knows nothing
+//! of HTTP or of certificates.
 //!
 //! - `keys`: recovery keys, and the recipients that a backup is encrypted to
 //! - `format`: the file as frames, compressed and encrypted, with a manifest at its end

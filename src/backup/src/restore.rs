@@ -1,5 +1,6 @@
-//! Reads a backup once from its beginning to its end, checks all of it, and fills a folder on the way if there is one. Blocking, on a thread of
-//! the runtime. Knows nothing of generations and membership.
+//! Reads a backup once from its beginning to its end, checks all of it, and fills a folder on the
+//! way if there is one. Blocking, on a thread of the runtime. Knows nothing of generations and
+//! membership.
 
 use std::{fs::File, path::Path, sync::Arc};
 
@@ -52,7 +53,8 @@ impl Backup {
         Ok(Self { reader, point, seal_key })
     }
 
-    /// Checks the hashes of all sections and objects, and the chain of events. After an error, `destination` is of no use.
+    /// Checks the hashes of all sections and objects, and the chain of events. After an error,
+    /// `destination` is of no use.
     pub fn read(mut self, destination: Option<&Destination>) -> Result<BackupManifest> {
         let mut chain = Chain::new();
         let manifest: BackupManifest = loop {
@@ -60,7 +62,9 @@ impl Backup {
             match section {
                 Section::Events => {
                     let events: Vec<Event> = decode(&payload)?;
-                    chain.follow(&events).map_err(|seq| damaged(format!("event {seq} breaks the chain")))?;
+                    chain
+                        .follow(&events)
+                        .map_err(|seq| damaged(format!("event {seq} breaks the chain")))?;
                     destination.map_or(Ok(()), |to| to.folder.events().append(&events))?;
                 }
                 Section::Gap => {
@@ -69,7 +73,9 @@ impl Backup {
                     destination.map_or(Ok(()), |to| to.folder.events().skip_to(last))?;
                 }
                 Section::State(table) => {
-                    destination.map_or(Ok(()), |to| dump::import(&to.folder.state().current(), table, &payload))?;
+                    destination.map_or(Ok(()), |to| {
+                        dump::import(&to.folder.state().current(), table, &payload)
+                    })?;
                 }
                 Section::Object => {
                     let (digest, size) = decode(&payload)?;
@@ -93,15 +99,26 @@ impl Backup {
         Ok(manifest)
     }
 
-    fn read_object(&mut self, digest: Digest, size: u64, mut each: impl FnMut(Bytes)) -> Result<()> {
+    fn read_object(
+        &mut self,
+        digest: Digest,
+        size: u64,
+        mut each: impl FnMut(Bytes),
+    ) -> Result<()> {
         let (mut left, mut hash) = (size, Sha256::new());
         while left > 0 {
             let chunk = self.reader.frame_of(Section::Content)?;
-            left = left.checked_sub(chunk.len() as u64).ok_or_else(|| damaged(format!("{digest} exceeds its size")))?;
+            left = left
+                .checked_sub(chunk.len() as u64)
+                .ok_or_else(|| damaged(format!("{digest} exceeds its size")))?;
             hash.update(&chunk);
             each(chunk.into());
         }
-        if Digest(hash.finalize().into()) == digest { Ok(()) } else { Err(damaged(format!("{digest} has other content"))) }
+        if Digest(hash.finalize().into()) == digest {
+            Ok(())
+        } else {
+            Err(damaged(format!("{digest} has other content")))
+        }
     }
 
     fn store_object(&mut self, digest: Digest, size: u64, destination: &Destination) -> Result<()> {
@@ -135,7 +152,10 @@ impl Destination {
             })?;
         }
         let found = hashes.finish();
-        if let Some(name) = Table::ALL.map(Table::name).into_iter().find(|name| found.get(*name) != manifest.sections.get(*name))
+        if let Some(name) = Table::ALL
+            .map(Table::name)
+            .into_iter()
+            .find(|name| found.get(*name) != manifest.sections.get(*name))
         {
             return Err(BackupError::Differs(format!("table {name}")));
         }

@@ -1,4 +1,5 @@
-//! Backups that a server writes into a folder at an interval, of which it keeps the newest. Knows nothing of what is in them.
+//! Backups that a server writes into a folder at an interval, of which it keeps the newest. Knows
+//! nothing of what is in them.
 
 use std::{
     fs::{self, File},
@@ -55,16 +56,26 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Checks the settings and reads the recipients. By default a backup a day is kept for two weeks.
+    /// Checks the settings and reads the recipients. By default a backup a day is kept for two
+    /// weeks.
     pub fn new(settings: ScheduleSettings) -> Result<Self> {
-        let (every, keep) = (settings.every.unwrap_or(Millis::from_secs(24 * 3600)).as_duration(), settings.keep.unwrap_or(14));
+        let (every, keep) = (
+            settings.every.unwrap_or(Millis::from_secs(24 * 3600)).as_duration(),
+            settings.keep.unwrap_or(14),
+        );
         if every < Duration::from_secs(1) || keep == 0 {
             return Err(BackupError::Schedule);
         }
-        Ok(Self { recipients: Recipients::read(&settings.recipients)?, folder: settings.folder, every, keep })
+        Ok(Self {
+            recipients: Recipients::read(&settings.recipients)?,
+            folder: settings.folder,
+            every,
+            keep,
+        })
     }
 
-    /// Writes backups until it is dropped. A restart neither delays the next one nor brings it forward.
+    /// Writes backups until it is dropped. A restart neither delays the next one nor brings it
+    /// forward.
     pub async fn run(self, backups: Backups) {
         let folder = self.folder.clone();
         let age = spawn_blocking(move || age_of_newest(&folder, now())).await.ok().flatten();
@@ -81,7 +92,8 @@ impl Schedule {
 
     async fn back_up(&self, backups: &Backups) -> Result<()> {
         let by = Principal::system("backup");
-        let (view, schedule, source) = (backups.begin(by.clone()).await?, self.clone(), backups.clone());
+        let (view, schedule, source) =
+            (backups.begin(by.clone()).await?, self.clone(), backups.clone());
         let manifest = spawn_blocking(move || schedule.write(&source, view)).await??;
         backups.record(&manifest, by).await
     }
@@ -92,17 +104,25 @@ impl Schedule {
         create_folder(folder).map_err(failed("create", folder))?;
         // Left by a server that was killed. If it stays, creating it says so.
         fs::remove_file(&unfinished).ok();
-        let file =
-            File::options().write(true).create_new(true).mode(0o600).open(&unfinished).map_err(failed("create", &unfinished))?;
+        let file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&unfinished)
+            .map_err(failed("create", &unfinished))?;
         let out = BufWriter::with_capacity(WRITE_BYTES, WithinSpace { file: &file, folder });
-        let manifest = backups.write(view, recipients, out).inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
-        // Complete backups may be the last that have what this one lacks, so each kind replaces only its own.
+        let manifest = backups
+            .write(view, recipients, out)
+            .inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+        // Complete backups may be the last that have what this one lacks, so each kind replaces
+        // only its own.
         let name = if manifest.totals.missing_objects == 0 { NAME } else { INCOMPLETE_NAME };
         let path = folder.join(began.strftime(name).to_string());
         let renamed = file.sync_all().and_then(|()| fs::rename(&unfinished, &path));
         renamed.and_then(|()| File::open(folder)?.sync_all()).map_err(failed("write", &path))?;
         tracing::info!(file = %path.display(), index = manifest.point.index, "backup written");
-        // The backup is good. A failure would have it written again, in the place of one more old one each time.
+        // The backup is good. A failure would have it written again, in the place of one more old
+        // one each time.
         if let Err(error) = prune(folder, name, &path, *keep) {
             tracing::warn!(folder = %folder.display(), %error, "failed to list old backups");
         }
@@ -142,12 +162,18 @@ fn list(folder: &Path, names: &[&str]) -> io::Result<Vec<(DateTime, PathBuf)>> {
 
 /// A backup that a wrong clock dated in the future does not count.
 fn age_of_newest(folder: &Path, now: DateTime) -> Option<Duration> {
-    list(folder, &[NAME, INCOMPLETE_NAME]).ok()?.into_iter().find_map(|(at, _)| now.duration_since(at).try_into().ok())
+    list(folder, &[NAME, INCOMPLETE_NAME])
+        .ok()?
+        .into_iter()
+        .find_map(|(at, _)| now.duration_since(at).try_into().ok())
 }
 
-/// Keeps `written`, whatever its date, and the newest others with `name`. Fails only if the folder cannot be listed.
+/// Keeps `written`, whatever its date, and the newest others with `name`. Fails only if the folder
+/// cannot be listed.
 fn prune(folder: &Path, name: &str, written: &Path, keep: usize) -> io::Result<()> {
-    for (_, path) in list(folder, &[name])?.into_iter().filter(|(_, path)| path != written).skip(keep - 1) {
+    for (_, path) in
+        list(folder, &[name])?.into_iter().filter(|(_, path)| path != written).skip(keep - 1)
+    {
         if let Err(error) = fs::remove_file(&path) {
             tracing::warn!(file = %path.display(), %error, "failed to remove an old backup");
         }
@@ -163,7 +189,9 @@ mod tests {
     fn incomplete_backups_replace_only_each_other() {
         let folder = tempfile::tempdir().unwrap();
         let path = |(year, name): (i16, &str)| {
-            folder.path().join(jiff::civil::date(year, 1, 1).at(0, 0, 0, 0).strftime(name).to_string())
+            folder
+                .path()
+                .join(jiff::civil::date(year, 1, 1).at(0, 0, 0, 0).strftime(name).to_string())
         };
         let files = [(2025, NAME), (2026, INCOMPLETE_NAME), (2027, INCOMPLETE_NAME)].map(path);
         files.iter().for_each(|file| fs::write(file, "").unwrap());
@@ -174,7 +202,11 @@ mod tests {
     #[test]
     fn old_backup_that_cannot_be_removed_neither_fails_the_new_one_nor_keeps_older_ones() {
         let folder = tempfile::tempdir().unwrap();
-        let path = |year: i16| folder.path().join(jiff::civil::date(year, 1, 1).at(0, 0, 0, 0).strftime(NAME).to_string());
+        let path = |year: i16| {
+            folder
+                .path()
+                .join(jiff::civil::date(year, 1, 1).at(0, 0, 0, 0).strftime(NAME).to_string())
+        };
         let files = [2025, 2026, 2027].map(path);
         fs::write(&files[0], "").unwrap();
         fs::create_dir(&files[1]).unwrap();
@@ -188,9 +220,18 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let at = |year| jiff::civil::date(year, 1, 1).at(0, 0, 0, 0);
         let path = |year| folder.path().join(at(year).strftime(NAME).to_string());
-        let files = [path(2025), path(2026), path(2090), path(2091), folder.path().join("swell-by-hand.backup")];
+        let files = [
+            path(2025),
+            path(2026),
+            path(2090),
+            path(2091),
+            folder.path().join("swell-by-hand.backup"),
+        ];
         files.iter().for_each(|file| fs::write(file, "").unwrap());
-        assert_eq!(age_of_newest(folder.path(), at(2027)), Some(Duration::from_secs(365 * 24 * 3600)));
+        assert_eq!(
+            age_of_newest(folder.path(), at(2027)),
+            Some(Duration::from_secs(365 * 24 * 3600))
+        );
         assert_eq!(age_of_newest(folder.path(), at(2020)), None);
         prune(folder.path(), NAME, &path(2026), 2).unwrap();
         assert_eq!(files.map(|file| file.exists()), [false, true, false, true, true]);

@@ -45,7 +45,8 @@ impl Fixture {
     /// A backup of one record and one object.
     fn backup(&self, digest: Digest, size: u64, content: &[u8]) -> Vec<u8> {
         let mut file = Vec::new();
-        let mut writer = Writer::new(&mut file, &self.recipients, &RecoveryPoint::default()).unwrap();
+        let mut writer =
+            Writer::new(&mut file, &self.recipients, &RecoveryPoint::default()).unwrap();
         writer.frame(Section::SealKey, b"seal").unwrap();
         writer.frame(Section::State(Table::Refs), RECORD).unwrap();
         writer.value(Section::Object, &(digest, size)).unwrap();
@@ -55,7 +56,11 @@ impl Fixture {
         file
     }
 
-    fn read(&self, file: &[u8], destination: Option<&Destination>) -> Result<BackupManifest, BackupError> {
+    fn read(
+        &self,
+        file: &[u8],
+        destination: Option<&Destination>,
+    ) -> Result<BackupManifest, BackupError> {
         fs::write(self.path("backup"), file).unwrap();
         Backup::open(&self.path("backup"), &self.key)?.read(destination)
     }
@@ -68,13 +73,17 @@ impl Fixture {
 #[test]
 fn file_that_is_changed_cut_or_extended_anywhere_is_refused() {
     let fixture = Fixture::new();
-    let content: Vec<u8> = (0..2200_u32).flat_map(|number| Digest::of(&number.to_le_bytes()).0).collect();
+    let content: Vec<u8> =
+        (0..2200_u32).flat_map(|number| Digest::of(&number.to_le_bytes()).0).collect();
     let file = fixture.backup(Digest::of(&content), content.len() as u64, &content);
     fixture.read(&file, None).unwrap();
     for place in [0, 30, 900, 1650, 2500, file.len() / 2, file.len() - 17, file.len() - 1] {
         let mut flipped = file.clone();
         flipped[place] ^= 1;
-        assert!(fixture.read(&flipped, None).is_err() && fixture.read(&file[..place], None).is_err(), "at {place}");
+        assert!(
+            fixture.read(&flipped, None).is_err() && fixture.read(&file[..place], None).is_err(),
+            "at {place}"
+        );
     }
     assert!(fixture.refusal(&[&file[..], b"x"].concat()).contains("damaged"));
     assert!(matches!(Fixture::new().read(&file, None), Err(BackupError::WrongKey)));
@@ -83,9 +92,13 @@ fn file_that_is_changed_cut_or_extended_anywhere_is_refused() {
 #[test]
 fn file_that_was_forged_with_the_public_key_is_refused_within_bounds() {
     let fixture = Fixture::new();
-    let forged =
-        |plain: &[u8]| fixture.refusal(&age::encrypt(&fixture.recipients.0[0], &zstd::encode_all(plain, 1).unwrap()).unwrap());
-    let whole = age::decrypt(&fixture.key.0, &fixture.backup(Digest::of(b"abc"), 3, b"abc")).unwrap();
+    let forged = |plain: &[u8]| {
+        fixture.refusal(
+            &age::encrypt(&fixture.recipients.0[0], &zstd::encode_all(plain, 1).unwrap()).unwrap(),
+        )
+    };
+    let whole =
+        age::decrypt(&fixture.key.0, &fixture.backup(Digest::of(b"abc"), 3, b"abc")).unwrap();
     let whole = zstd::decode_all(&whole[..]).unwrap();
     let mut changed = whole.clone();
     changed[whole.windows(RECORD.len()).position(|bytes| bytes == RECORD).unwrap() + 4] ^= 1;
@@ -93,7 +106,10 @@ fn file_that_was_forged_with_the_public_key_is_refused_within_bounds() {
     for (said, expected) in [
         (forged(&changed), "do not match its manifest"),
         (forged(&[&whole[..], b"x"].concat()), "follows its manifest"),
-        (forged(&[&MAGIC[..], b"\x06.point\xff\xff\xff\xff"].concat()), "a frame has 4294967295 bytes"),
+        (
+            forged(&[&MAGIC[..], b"\x06.point\xff\xff\xff\xff"].concat()),
+            "a frame has 4294967295 bytes",
+        ),
         (forged(&[&MAGIC[..], b"\x06../etc"].concat()), "does not know"),
         (fixture.refusal(&fixture.backup(Digest::of(b"abc"), 3, b"abd")), "has other content"),
         (fixture.refusal(&fixture.backup(Digest::of(b"abc"), 2, b"abc")), "exceeds its size"),
@@ -106,16 +122,22 @@ fn file_that_was_forged_with_the_public_key_is_refused_within_bounds() {
 #[tokio::test]
 async fn comparison_finds_a_byte_that_changed_after_it_was_restored() {
     let fixture = Fixture::new();
-    let content = Arc::new(Embedded::open(fixture.path("content"), EmbeddedOptions::default()).await.unwrap());
+    let content = Arc::new(
+        Embedded::open(fixture.path("content"), EmbeddedOptions::default()).await.unwrap(),
+    );
     let restore = move || {
-        let destination = Destination { folder: OfflineFolder::open(&fixture.path("data")).unwrap(), content };
-        let manifest = fixture.read(&fixture.backup(Digest::of(b"abc"), 3, b"abc"), Some(&destination)).unwrap();
+        let destination =
+            Destination { folder: OfflineFolder::open(&fixture.path("data")).unwrap(), content };
+        let manifest = fixture
+            .read(&fixture.backup(Digest::of(b"abc"), 3, b"abc"), Some(&destination))
+            .unwrap();
         destination.compare(&manifest).unwrap();
         let state = destination.folder.state().current();
         dump::import(&state, Table::Refs, b"\0\0\0\x01k\0\0\0\x01w").unwrap();
         assert!(destination.compare(&manifest).unwrap_err().to_string().contains("table refs"));
         assert!(dump::import(&state, Table::Refs, &RECORD[..9]).is_err());
-        let huge = fixture.read(&fixture.backup(Digest::of(b"abc"), u64::MAX, b"abc"), Some(&destination));
+        let huge =
+            fixture.read(&fixture.backup(Digest::of(b"abc"), u64::MAX, b"abc"), Some(&destination));
         assert!(matches!(huge, Err(BackupError::Space(_))), "{huge:?}");
     };
     tokio::task::spawn_blocking(restore).await.unwrap();
@@ -145,12 +167,23 @@ fn events_that_were_archived_after_the_view_was_taken_fail_the_backup() {
     let third = event(3, second.chain_hash());
     let store = EventStore::open(&fixture.path("events")).unwrap();
     // This server never had the second.
-    store.append([&first]).and_then(|()| store.skip_to(second.seq)).and_then(|()| store.append([&third])).unwrap();
+    store
+        .append([&first])
+        .and_then(|()| store.skip_to(second.seq))
+        .and_then(|()| store.append([&third]))
+        .unwrap();
     store.show_up_to(third.seq);
     let write = |events_archived_to: EventSeq| {
-        let cluster = Cluster { last_event: third.seq, event_head: third.chain_hash(), events_archived_to, ..Cluster::default() };
-        let mut writer = Writer::new(Vec::new(), &fixture.recipients, &RecoveryPoint::default()).unwrap();
-        write_events(&mut writer, &store, &cluster).map(|()| (writer.totals.events, writer.totals.event_gaps))
+        let cluster = Cluster {
+            last_event: third.seq,
+            event_head: third.chain_hash(),
+            events_archived_to,
+            ..Cluster::default()
+        };
+        let mut writer =
+            Writer::new(Vec::new(), &fixture.recipients, &RecoveryPoint::default()).unwrap();
+        write_events(&mut writer, &store, &cluster)
+            .map(|()| (writer.totals.events, writer.totals.event_gaps))
     };
     assert_eq!(write(EventSeq::default()).unwrap(), (2, 1));
     store.forget_up_to(first.seq, || true).unwrap();
@@ -168,8 +201,13 @@ fn events_that_a_restore_would_refuse_fail_the_backup() {
     let write = |last: &Event, event_head| {
         store.discard_after(first.seq).and_then(|()| store.append([last])).unwrap();
         store.show_up_to(last.seq);
-        let mut writer = Writer::new(Vec::new(), &fixture.recipients, &RecoveryPoint::default()).unwrap();
-        write_events(&mut writer, &store, &Cluster { last_event: last.seq, event_head, ..Cluster::default() })
+        let mut writer =
+            Writer::new(Vec::new(), &fixture.recipients, &RecoveryPoint::default()).unwrap();
+        write_events(
+            &mut writer,
+            &store,
+            &Cluster { last_event: last.seq, event_head, ..Cluster::default() },
+        )
     };
     write(&second, second.chain_hash()).unwrap();
     assert!(matches!(write(&second, other), Err(BackupError::BrokenChain(_))));
@@ -182,5 +220,8 @@ fn recovery_key_is_never_overwritten_or_taken_for_its_public_half() {
     let before = fs::read(fixture.path("key")).unwrap();
     assert!(RecoveryKey::generate(&fixture.path("key")).is_err());
     assert_eq!(fs::read(fixture.path("key")).unwrap(), before);
-    assert!(RecoveryKey::read(&fixture.path("key.pub")).is_err() && Recipients::read(&[fixture.path("key")]).is_err());
+    assert!(
+        RecoveryKey::read(&fixture.path("key.pub")).is_err()
+            && Recipients::read(&[fixture.path("key")]).is_err()
+    );
 }

@@ -4,9 +4,10 @@ use clap::{Parser, Subcommand};
 
 use super::{
     commands::{
-        act, artifact, audit, backup, build, cert, changes, cluster, completion, config, deploy, diff, env, events, flag, fleet,
-        forge, git_credential, history, hold, image, init, login, logs, pipeline, plan, preview, reconfigure, repo, restart,
-        rollback, run, secret, status, task, test_results, token, trigger, undeploy, upgrade, validate, why,
+        act, artifact, audit, backup, build, cert, changes, cluster, completion, config, deploy,
+        diff, env, events, flag, fleet, forge, git_credential, history, hold, image, init, login,
+        logs, pipeline, plan, preview, reconfigure, repo, restart, rollback, run, secret, status,
+        task, test_results, token, trigger, undeploy, upgrade, validate, why,
     },
     globals::Globals,
     help,

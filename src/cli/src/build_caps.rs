@@ -1,4 +1,5 @@
-//! The flags by which a runner's operator caps what a pipeline file asks. Knows nothing of how they are enforced.
+//! The flags by which a runner's operator caps what a pipeline file asks. Knows nothing of how they
+//! are enforced.
 
 use clap::{Args, value_parser};
 
@@ -47,7 +48,8 @@ impl BuildCapsArgs {
             cpu_millis: self.build_cpu_max.map_or(total.cpu_millis, |cpus| (cpus * 1000.0) as u32),
             memory: self.build_memory_max.unwrap_or(total.memory),
         };
-        let each = BuildLimits { resources, disk: self.build_disk_max, timeout: self.build_timeout_max };
+        let each =
+            BuildLimits { resources, disk: self.build_disk_max, timeout: self.build_timeout_max };
         BuildCaps {
             total,
             each,

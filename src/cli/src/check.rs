@@ -1,4 +1,5 @@
-//! One result of `swell doctor`. Knows nothing of what is checked: the server's and the machine's checks look alike.
+//! One result of `swell doctor`. Knows nothing of what is checked: the server's and the machine's
+//! checks look alike.
 
 use serde::Serialize;
 

@@ -1,5 +1,5 @@
-//! The HTTP client of the API: sends requests with the token and an idempotency key, and retries where that is
-//! safe, at the next server if there are several. Knows nothing of single resources.
+//! The HTTP client of the API: sends requests with the token and an idempotency key, and retries
+//! where that is safe, at the next server if there are several. Knows nothing of single resources.
 
 use std::{
     collections::BTreeSet,
@@ -10,7 +10,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use reqwest::{Certificate, Method, RequestBuilder, Response, StatusCode, Url, header::HeaderMap, redirect};
+use reqwest::{
+    Certificate, Method, RequestBuilder, Response, StatusCode, Url, header::HeaderMap, redirect,
+};
 use serde_json::Value;
 
 use super::{
@@ -18,24 +20,29 @@ use super::{
     output::Output,
     problem,
     response::{
-        RETRY_DELAY_MAX, RequestError, Success, TRUST, innermost, no_answer, once, retry_after, stale, unreachable, whole,
+        RETRY_DELAY_MAX, RequestError, Success, TRUST, innermost, no_answer, once, retry_after,
+        stale, unreachable, whole,
     },
     retry::Backoff,
 };
 use swell_system::sockets::is_loopback;
 
-/// How often a request is sent to each server. With the delays between, the last try is about two seconds after the first: short for someone who
-/// forgot to start a server, long enough for a change of leader.
+/// How often a request is sent to each server. With the delays between, the last try is about two
+/// seconds after the first: short for someone who forgot to start a server, long enough for a
+/// change of leader.
 const TRIES_MAX: u32 = 5;
 const RETRY_DELAY_FIRST: Duration = Duration::from_millis(150);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long each other server may take to better a stale answer.
 const FRESH_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long stale answers are taken as they come after no server had a better one, so that a command of many reads waits once.
+/// How long stale answers are taken as they come after no server had a better one, so that a
+/// command of many reads waits once.
 const STALE_ACCEPTED_FOR: Duration = Duration::from_secs(10);
-/// Stale answers that come so long after the last ones belong to another outage, and get another warning.
+/// Stale answers that come so long after the last ones belong to another outage, and get another
+/// warning.
 const STALE_WARNED_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// How many probes in a row a server may leave unanswered during an upload. One may be lost on a link that the upload fills.
+/// How many probes in a row a server may leave unanswered during an upload. One may be lost on a
+/// link that the upload fills.
 const PROBES_MISSED_MAX: u32 = 3;
 /// The longest try of an upload to a server that is alive. A pull may take an hour for each layer.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -44,7 +51,8 @@ pub const PAGE_ITEMS: usize = 500;
 /// The most pages of one list: ten times those of the largest fleet.
 pub const PAGES_MAX: usize = 1000;
 
-/// A client for the servers of one cluster, with one token. It stays with a server for as long as that one answers.
+/// A client for the servers of one cluster, with one token. It stays with a server for as long as
+/// that one answers.
 #[derive(Clone)]
 pub struct Client {
     http: reqwest::Client,
@@ -104,7 +112,8 @@ impl Pages<'_> {
 }
 
 impl Client {
-    /// A client for `servers`, at least one. It trusts `authorities`, or else the system's. `timeout` bounds each try of a request.
+    /// A client for `servers`, at least one. It trusts `authorities`, or else the system's.
+    /// `timeout` bounds each try of a request.
     pub fn new(
         servers: Vec<Url>,
         authorities: Vec<Certificate>,
@@ -112,8 +121,12 @@ impl Client {
         timeout: Duration,
         output: Arc<Output>,
     ) -> Result<Self> {
-        if let Some(url) = servers.iter().find(|url| url.scheme() == "http" && !is_loopback(url.host_str().unwrap_or_default())) {
-            let detail = format!("{} is not encrypted, which servers allow only on loopback", shown(url));
+        if let Some(url) = servers
+            .iter()
+            .find(|url| url.scheme() == "http" && !is_loopback(url.host_str().unwrap_or_default()))
+        {
+            let detail =
+                format!("{} is not encrypted, which servers allow only on loopback", shown(url));
             return Err(Failure::usage(detail).hint("write https:// in place of http://"));
         }
         // HTTP/2 would lose its connection to unanswered pings while a pager holds the output.
@@ -129,8 +142,12 @@ impl Client {
             .user_agent(concat!("swell/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(|error| {
-                Failure::new(Exit::Failed, "client", format!("failed to set up the HTTP client: {}", innermost(&error)))
-                    .hint(TRUST)
+                Failure::new(
+                    Exit::Failed,
+                    "client",
+                    format!("failed to set up the HTTP client: {}", innermost(&error)),
+                )
+                .hint(TRUST)
             })?;
         Ok(Self {
             http,
@@ -174,7 +191,10 @@ impl Client {
 
     /// Sends a GET at most once to each server, for callers that poll.
     pub async fn get_once(&self, path: &[&str]) -> Result<Value> {
-        self.tries(RequestKind::Read, 1, |server| Ok(self.request(server, Method::GET, path, &[]).timeout(self.timeout))).await
+        self.tries(RequestKind::Read, 1, |server| {
+            Ok(self.request(server, Method::GET, path, &[]).timeout(self.timeout))
+        })
+        .await
     }
 
     /// Sends a POST, with retries under one idempotency key: the change is made once.
@@ -183,7 +203,12 @@ impl Client {
     }
 
     /// Posts `body`, or sends a DELETE where there is none.
-    pub async fn change(&self, path: &[&str], query: &[(&str, String)], body: Option<&Value>) -> Result<Value> {
+    pub async fn change(
+        &self,
+        path: &[&str],
+        query: &[(&str, String)],
+        body: Option<&Value>,
+    ) -> Result<Value> {
         let key = idempotency_key()?;
         let request = |server: &Url| match body {
             Some(body) => self.request(server, Method::POST, path, query).json(body),
@@ -195,7 +220,8 @@ impl Client {
         .await
     }
 
-    /// Posts bytes; `body` is called for each try, which goes on for as long as its server is alive.
+    /// Posts bytes; `body` is called for each try, which goes on for as long as its server is
+    /// alive.
     pub async fn upload(
         &self,
         path: &[&str],
@@ -203,9 +229,14 @@ impl Client {
         body: impl Fn() -> Result<reqwest::Body>,
     ) -> Result<Value> {
         let key = idempotency_key()?;
-        let request = |server: &Url| self.request(server, Method::POST, path, query).header("idempotency-key", &key);
+        let request = |server: &Url| {
+            self.request(server, Method::POST, path, query).header("idempotency-key", &key)
+        };
         self.tries(RequestKind::Upload, TRIES_MAX, |server| {
-            Ok(request(server).timeout(UPLOAD_TIMEOUT).header("content-type", "application/octet-stream").body(body()?))
+            Ok(request(server)
+                .timeout(UPLOAD_TIMEOUT)
+                .header("content-type", "application/octet-stream")
+                .body(body()?))
         })
         .await
     }
@@ -215,16 +246,24 @@ impl Client {
         self.list(path, query, usize::MAX).await
     }
 
-    /// The first `limit` items of a list, over as many pages as needed. Fails if the list goes on after [`PAGES_MAX`].
-    pub async fn list(&self, path: &[&str], query: &[(&str, String)], limit: usize) -> Result<Vec<Value>> {
+    /// The first `limit` items of a list, over as many pages as needed. Fails if the list goes on
+    /// after [`PAGES_MAX`].
+    pub async fn list(
+        &self,
+        path: &[&str],
+        query: &[(&str, String)],
+        limit: usize,
+    ) -> Result<Vec<Value>> {
         if let (items, None) = self.search(path, query, limit, PAGES_MAX).await? {
             return Ok(items);
         }
         let detail = format!("the list /{} does not end after {PAGES_MAX} pages", path.join("/"));
-        Err(Failure::new(Exit::Failed, "list_too_long", detail).hint("ask for fewer items, with a filter or a lower --limit"))
+        Err(Failure::new(Exit::Failed, "list_too_long", detail)
+            .hint("ask for fewer items, with a filter or a lower --limit"))
     }
 
-    /// Up to `limit` items from the first `pages` pages of a list. Where those are too few and the list goes on, also the cursor of the rest.
+    /// Up to `limit` items from the first `pages` pages of a list. Where those are too few and the
+    /// list goes on, also the cursor of the rest.
     pub async fn search(
         &self,
         path: &[&str],
@@ -248,14 +287,24 @@ impl Client {
         Pages { client: self, path, query: query.to_vec(), cursor: None, is_at_end: false }
     }
 
-    /// Sends a GET whose answer is a stream. The time limit is for its head; the caller bounds the body.
-    pub async fn stream(&self, path: &[&str], query: &[(&str, String)], headers: HeaderMap) -> Result<Response> {
-        self.stream_from_any(|server| self.request(server, Method::GET, path, query).headers(headers.clone())).await
+    /// Sends a GET whose answer is a stream. The time limit is for its head; the caller bounds the
+    /// body.
+    pub async fn stream(
+        &self,
+        path: &[&str],
+        query: &[(&str, String)],
+        headers: HeaderMap,
+    ) -> Result<Response> {
+        self.stream_from_any(|server| {
+            self.request(server, Method::GET, path, query).headers(headers.clone())
+        })
+        .await
     }
 
     /// The same for a POST that does no harm when it is repeated.
     pub async fn download(&self, path: &[&str], body: &Value) -> Result<Response> {
-        self.stream_from_any(|server| self.request(server, Method::POST, path, &[]).json(body)).await
+        self.stream_from_any(|server| self.request(server, Method::POST, path, &[]).json(body))
+            .await
     }
 
     async fn stream_from_any(&self, request: impl Fn(&Url) -> RequestBuilder) -> Result<Response> {
@@ -275,11 +324,16 @@ impl Client {
         }
     }
 
-    async fn open_stream(&self, addr: &str, request: impl Fn() -> RequestBuilder) -> Result<Response> {
+    async fn open_stream(
+        &self,
+        addr: &str,
+        request: impl Fn() -> RequestBuilder,
+    ) -> Result<Response> {
         let mut attempt = 1;
         let response = loop {
-            let answered =
-                tokio::time::timeout(self.timeout, request().send()).await.map_err(|_| no_answer(addr, self.timeout))?;
+            let answered = tokio::time::timeout(self.timeout, request().send())
+                .await
+                .map_err(|_| no_answer(addr, self.timeout))?;
             let response = answered.map_err(|error| unreachable(addr, &error).failure)?;
             if response.status() != StatusCode::TOO_MANY_REQUESTS || attempt == TRIES_MAX {
                 break response;
@@ -291,16 +345,31 @@ impl Client {
         if status.is_success() {
             return Ok(response);
         }
-        let body = tokio::time::timeout(self.timeout, whole(response)).await.map_err(|_| no_answer(addr, self.timeout))?;
+        let body = tokio::time::timeout(self.timeout, whole(response))
+            .await
+            .map_err(|_| no_answer(addr, self.timeout))?;
         Err(problem::failure(status, &body.unwrap_or_default()))
     }
 
     /// Goes on to the server after the one at `index`, unless another request has done so.
     fn leave(&self, index: usize) {
-        self.present.compare_exchange(index, (index + 1) % self.servers.len(), Ordering::Relaxed, Ordering::Relaxed).ok();
+        self.present
+            .compare_exchange(
+                index,
+                (index + 1) % self.servers.len(),
+                Ordering::Relaxed,
+                Ordering::Relaxed,
+            )
+            .ok();
     }
 
-    fn request(&self, server: &Url, method: Method, path: &[&str], query: &[(&str, String)]) -> RequestBuilder {
+    fn request(
+        &self,
+        server: &Url,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, String)],
+    ) -> RequestBuilder {
         let mut url = server.clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().extend(path);
@@ -316,7 +385,12 @@ impl Client {
     }
 
     /// Asks the servers in turn, each at most `rounds` times, and waits only when all have failed.
-    async fn tries(&self, kind: RequestKind, rounds: u32, request: impl Fn(&Url) -> Result<RequestBuilder>) -> Result<Value> {
+    async fn tries(
+        &self,
+        kind: RequestKind,
+        rounds: u32,
+        request: impl Fn(&Url) -> Result<RequestBuilder>,
+    ) -> Result<Value> {
         let mut backoff = Backoff::new(RETRY_DELAY_FIRST, RETRY_DELAY_MAX);
         let (mut left, mut answered) = (rounds as usize * self.servers.len(), None);
         let mut stopped = BTreeSet::new();
@@ -330,8 +404,12 @@ impl Client {
                 error = Box::pin(self.until_frozen(server)), if kind == RequestKind::Upload => Err(error),
             };
             let error = match tried {
-                Ok(success) if !success.is_stale || kind != RequestKind::Read => return Ok(success.value),
-                Ok(success) if self.accepts_stale => return Box::pin(self.fresh_or(success.value, index, request)).await,
+                Ok(success) if !success.is_stale || kind != RequestKind::Read => {
+                    return Ok(success.value);
+                }
+                Ok(success) if self.accepts_stale => {
+                    return Box::pin(self.fresh_or(success.value, index, request)).await;
+                }
                 Ok(_) => stale(shown(server)),
                 Err(error) => error,
             };
@@ -349,7 +427,8 @@ impl Client {
             self.leave(index);
             left -= 1;
             // A server's own answer says more than that another one is down.
-            let error: RequestError = answered.take().filter(|_| error.failure.code() == "unreachable").unwrap_or(error);
+            let error: RequestError =
+                answered.take().filter(|_| error.failure.code() == "unreachable").unwrap_or(error);
             if left == 0 {
                 break error.failure;
             }
@@ -359,14 +438,17 @@ impl Client {
                 answered = Some(error);
             }
         };
-        // A refusal of the change itself settles it: under its idempotency key, one that was made is answered as made.
+        // A refusal of the change itself settles it: under its idempotency key, one that was made
+        // is answered as made.
         if is_in_doubt && !matches!(failure.exit(), Exit::Usage | Exit::Conflict) {
-            return Err(failure.and_detail("the request may have taken effect, so check before you repeat it"));
+            return Err(failure
+                .and_detail("the request may have taken effect, so check before you repeat it"));
         }
         Err(failure)
     }
 
-    /// Probes `server`, and returns when it no longer answers. The silence of an upload itself proves nothing: the server may be at work.
+    /// Probes `server`, and returns when it no longer answers. The silence of an upload itself
+    /// proves nothing: the server may be at work.
     async fn until_frozen(&self, server: &Url) -> RequestError {
         let mut missed = 0;
         while missed < PROBES_MISSED_MAX {
@@ -382,21 +464,34 @@ impl Client {
         }
     }
 
-    /// Asks each other server once for a better answer than the `stale` one of the server at `index`. Warns once an outage that none has one.
-    async fn fresh_or(&self, stale: Value, index: usize, request: impl Fn(&Url) -> Result<RequestBuilder>) -> Result<Value> {
+    /// Asks each other server once for a better answer than the `stale` one of the server at
+    /// `index`. Warns once an outage that none has one.
+    async fn fresh_or(
+        &self,
+        stale: Value,
+        index: usize,
+        request: impl Fn(&Url) -> Result<RequestBuilder>,
+    ) -> Result<Value> {
         let all_stale_at = *self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner);
         if all_stale_at.is_some_and(|at| at.elapsed() < STALE_ACCEPTED_FOR) {
             return Ok(stale);
         }
         for step in 1..self.servers.len() {
             let other = (index + step) % self.servers.len();
-            let request = request(&self.servers[other])?.timeout(self.timeout.min(FRESH_ANSWER_TIMEOUT));
-            if let Ok(Success { value, is_stale: false }) = once(request, shown(&self.servers[other])).await {
+            let request =
+                request(&self.servers[other])?.timeout(self.timeout.min(FRESH_ANSWER_TIMEOUT));
+            if let Ok(Success { value, is_stale: false }) =
+                once(request, shown(&self.servers[other])).await
+            {
                 self.present.store(other, Ordering::Relaxed);
                 return Ok(value);
             }
         }
-        let before = self.all_stale_at.lock().unwrap_or_else(PoisonError::into_inner).replace(Instant::now());
+        let before = self
+            .all_stale_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .replace(Instant::now());
         if before.is_none_or(|at| at.elapsed() >= STALE_WARNED_AGAIN_AFTER) {
             let addr = shown(&self.servers[index]);
             self.output
@@ -413,7 +508,12 @@ pub fn shown(server: &Url) -> &str {
 
 fn idempotency_key() -> Result<String> {
     let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| Failure::new(Exit::Failed, "random", format!("failed to read random bytes from the system: {error}")))?;
+    getrandom::fill(&mut bytes).map_err(|error| {
+        Failure::new(
+            Exit::Failed,
+            "random",
+            format!("failed to read random bytes from the system: {error}"),
+        )
+    })?;
     Ok(hex::encode(bytes))
 }

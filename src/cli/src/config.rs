@@ -1,8 +1,8 @@
-//! Settings of the client, each with its origin: flag, `SWELL_*`, project file, user file, system file, default.
-//! Knows nothing of how they are used.
+//! Settings of the client, each with its origin: flag, `SWELL_*`, project file, user file, system
+//! file, default. Knows nothing of how they are used.
 //!
-//! The project file is `.swell.toml`, searched from the working folder up to the repository's root. It is not `swell.toml`, which
-//! describes how the project is built.
+//! The project file is `.swell.toml`, searched from the working folder up to the repository's root.
+//! It is not `swell.toml`, which describes how the project is built.
 
 use std::{
     collections::BTreeMap,
@@ -26,16 +26,36 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Every setting of the client.
 pub const KEYS: [Key; 6] = [
-    Key { name: "addr", variable: "SWELL_ADDR", default: Some("http://127.0.0.1:7400"), about: "addresses of the servers" },
+    Key {
+        name: "addr",
+        variable: "SWELL_ADDR",
+        default: Some("http://127.0.0.1:7400"),
+        about: "addresses of the servers",
+    },
     Key {
         name: "ca_file",
         variable: "SWELL_CA_FILE",
         default: None,
         about: "file of the authorities that servers are verified by",
     },
-    Key { name: "token_file", variable: "SWELL_TOKEN_FILE", default: None, about: "file that holds the token" },
-    Key { name: "environment", variable: "SWELL_ENVIRONMENT", default: None, about: "environment used without --env" },
-    Key { name: "color", variable: "SWELL_COLOR", default: Some("auto"), about: "auto, always or never; NO_COLOR means never" },
+    Key {
+        name: "token_file",
+        variable: "SWELL_TOKEN_FILE",
+        default: None,
+        about: "file that holds the token",
+    },
+    Key {
+        name: "environment",
+        variable: "SWELL_ENVIRONMENT",
+        default: None,
+        about: "environment used without --env",
+    },
+    Key {
+        name: "color",
+        variable: "SWELL_COLOR",
+        default: Some("auto"),
+        about: "auto, always or never; NO_COLOR means never",
+    },
     Key {
         name: "request_timeout",
         variable: "SWELL_REQUEST_TIMEOUT",
@@ -105,18 +125,25 @@ pub struct Sources<'a> {
 impl Settings {
     /// Reads the sources of this process.
     pub fn load(globals: &Globals) -> Result<Self> {
-        let folder = std::env::current_dir().map_err(|error| file_error("find", Path::new("."), &error))?;
+        let folder =
+            std::env::current_dir().map_err(|error| file_error("find", Path::new("."), &error))?;
         let var = |name: &str| std::env::var(name).ok();
-        Self::from_sources(globals, &Sources { var: &var, folder: &folder, system_file: Path::new(SYSTEM_FILE) })
+        Self::from_sources(
+            globals,
+            &Sources { var: &var, folder: &folder, system_file: Path::new(SYSTEM_FILE) },
+        )
     }
 
-    /// Reads the settings from flags, variables and files; the first of these that has a value wins.
+    /// Reads the settings from flags, variables and files; the first of these that has a value
+    /// wins.
     pub fn from_sources(globals: &Globals, sources: &Sources<'_>) -> Result<Self> {
         let files = files(globals, sources)?;
         let setting = |key: &Key| {
             let flag = flag(globals, key.name);
             let variable = (sources.var)(key.variable).filter(|value| !value.is_empty());
-            let from_file = files.iter().find_map(|(origin, values)| Some((values.get(key.name)?.clone(), origin.clone())));
+            let from_file = files
+                .iter()
+                .find_map(|(origin, values)| Some((values.get(key.name)?.clone(), origin.clone())));
             let (value, origin) = match (flag, variable, from_file) {
                 (Some((flag, value)), ..) => (Some(value), Origin::Flag(flag)),
                 (None, Some(value), _) => (Some(value), Origin::Variable(key.variable)),
@@ -147,7 +174,11 @@ impl Settings {
 
     /// The addresses in the setting `addr`; at least one.
     pub fn servers(&self) -> Vec<reqwest::Url> {
-        self.value("addr").unwrap_or_default().split(',').filter_map(|addr| addr.parse().ok()).collect()
+        self.value("addr")
+            .unwrap_or_default()
+            .split(',')
+            .filter_map(|addr| addr.parse().ok())
+            .collect()
     }
 
     /// The setting `color`.
@@ -170,9 +201,13 @@ impl Settings {
         for setting in &self.0 {
             let Some(value) = setting.value.as_deref() else { continue };
             match setting.key {
-                "addr" => value.split(',').try_for_each(check_addr).map_err(|why| wrong(setting, why))?,
+                "addr" => {
+                    value.split(',').try_for_each(check_addr).map_err(|why| wrong(setting, why))?
+                }
                 "color" => drop(value.parse::<ColorChoice>().map_err(|why| wrong(setting, why))?),
-                "request_timeout" => drop(value.parse::<Millis>().map_err(|error| wrong(setting, error.to_string()))?),
+                "request_timeout" => drop(
+                    value.parse::<Millis>().map_err(|error| wrong(setting, error.to_string()))?,
+                ),
                 _ => {}
             }
         }
@@ -204,9 +239,13 @@ type Values = BTreeMap<String, String>;
 fn files(globals: &Globals, sources: &Sources<'_>) -> Result<Vec<(Origin, Values)>> {
     let mut files = Vec::new();
     if let Some((path, values)) = project_file(sources.folder)? {
-        if let Some(key) = ["token_file", "ca_file"].into_iter().find(|key| values.contains_key(*key)) {
-            let detail = format!("`{}` sets `{key}`, which a project must not choose", path.display());
-            return Err(Failure::usage(detail).hint(format!("move `{key}` to your user configuration file")));
+        if let Some(key) =
+            ["token_file", "ca_file"].into_iter().find(|key| values.contains_key(*key))
+        {
+            let detail =
+                format!("`{}` sets `{key}`, which a project must not choose", path.display());
+            return Err(Failure::usage(detail)
+                .hint(format!("move `{key}` to your user configuration file")));
         }
         files.push((Origin::Project(path), values));
     }
@@ -235,7 +274,8 @@ fn files(globals: &Globals, sources: &Sources<'_>) -> Result<Vec<(Origin, Values
 /// The folder of the user's files: `$XDG_CONFIG_HOME/swell`, else `~/.config/swell`.
 pub fn user_folder(var: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
     let absolute = |name: &str| var(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let base = absolute("XDG_CONFIG_HOME").or_else(|| absolute("HOME").map(|home| home.join(".config")))?;
+    let base = absolute("XDG_CONFIG_HOME")
+        .or_else(|| absolute("HOME").map(|home| home.join(".config")))?;
     Some(base.join("swell"))
 }
 
@@ -256,10 +296,18 @@ fn project_file(folder: &Path) -> Result<Option<(PathBuf, Values)>> {
 /// The failure for a named file that does not exist; suggests a file beside it with a similar name.
 pub(super) fn missing(path: &Path) -> Failure {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    let folder = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let beside =
-        fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let failure = Failure::new(super::Exit::Usage, "file", format!("file `{}` does not exist", path.display()));
+    let folder =
+        path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let beside = fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let failure = Failure::new(
+        super::Exit::Usage,
+        "file",
+        format!("file `{}` does not exist", path.display()),
+    );
     match super::human::closest(&name, beside) {
         Some(meant) => failure.hint(format!("did you mean `{}`?", folder.join(meant).display())),
         None => failure.hint("check the path"),
@@ -274,7 +322,11 @@ fn read(path: &Path) -> Result<Option<Values>> {
 pub(super) fn read_text(path: &Path) -> Result<Option<String>> {
     let size = match fs::metadata(path) {
         Ok(metadata) => metadata.len(),
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return Ok(None),
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
+        {
+            return Ok(None);
+        }
         Err(error) => return Err(file_error("read", path, &error)),
     };
     if size > FILE_BYTES_MAX {
@@ -313,7 +365,8 @@ fn parse(path: &Path, text: &str) -> Result<Values> {
             return Err(unknown_key(path, &name, &names));
         }
         let toml::Value::String(value) = value else {
-            return Err(wrong(path, format!("`{name}` must be a string")).hint(format!("write `{name} = \"…\"`")));
+            return Err(wrong(path, format!("`{name}` must be a string"))
+                .hint(format!("write `{name} = \"…\"`")));
         };
         values.insert(name, value);
     }

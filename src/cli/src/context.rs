@@ -1,4 +1,5 @@
-//! The context that every command runs in: output, settings, API client, clock. Knows nothing of single commands.
+//! The context that every command runs in: output, settings, API client, clock. Knows nothing of
+//! single commands.
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
@@ -21,7 +22,8 @@ use swell_system::clock::unix_ms;
 /// Functions that `main` supplies from crates that the client does not depend on.
 #[derive(Clone)]
 pub struct Hooks {
-    /// Packs a folder as an artifact into the writer; every file gets the given modification time, in seconds since 1970.
+    /// Packs a folder as an artifact into the writer; every file gets the given modification time,
+    /// in seconds since 1970.
     pub pack: fn(&Path, &mut dyn io::Write, u64) -> anyhow::Result<()>,
     /// Checks what this machine can isolate builds with, for `swell doctor`. May block.
     pub isolation: fn() -> Vec<Check>,
@@ -51,7 +53,8 @@ pub struct Pace {
     pub poll_every: Duration,
     /// The least time between two requests, however fast events come.
     pub events_pause: Duration,
-    /// How often to ask while there is no stream of events or no server, and while a bake measures traffic.
+    /// How often to ask while there is no stream of events or no server, and while a bake measures
+    /// traffic.
     pub retry_every: Duration,
     /// Without a terminal, how often to repeat what it waits for, and the figures of a bake.
     pub heartbeat_every: Duration,
@@ -73,11 +76,19 @@ impl Default for Pace {
 
 impl Context {
     /// The context of this process.
-    pub fn of_process(globals: &Globals, hooks: Hooks) -> Result<Self, (Box<Output>, super::Failure)> {
+    pub fn of_process(
+        globals: &Globals,
+        hooks: Hooks,
+    ) -> Result<Self, (Box<Output>, super::Failure)> {
         let output = |choice| Output::of_process(globals.json, globals.quiet, choice);
         let settings = match Settings::load(globals) {
             Ok(settings) => settings,
-            Err(failure) => return Err((Box::new(output(globals.color.unwrap_or(ColorChoice::Auto))), failure)),
+            Err(failure) => {
+                return Err((
+                    Box::new(output(globals.color.unwrap_or(ColorChoice::Auto))),
+                    failure,
+                ));
+            }
         };
         Ok(Self {
             output: Arc::new(output(settings.color())),
@@ -96,7 +107,8 @@ impl Context {
         self.client_with(token, self.authorities()?.as_deref())
     }
 
-    /// A client for the configured server with another token, which trusts the `authorities` in a PEM text or else the system's.
+    /// A client for the configured server with another token, which trusts the `authorities` in a
+    /// PEM text or else the system's.
     pub fn client_with(&self, token: Option<String>, authorities: Option<&str>) -> Result<Client> {
         let authorities = authorities.map(trust::parse).transpose()?.unwrap_or_default();
         Client::new(

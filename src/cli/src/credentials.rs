@@ -1,5 +1,5 @@
-//! Tokens: finds the one for a server, and stores those of `swell login`. A token is only sent to the server that it was given for.
-//! Knows nothing of HTTP.
+//! Tokens: finds the one for a server, and stores those of `swell login`. A token is only sent to
+//! the server that it was given for. Knows nothing of HTTP.
 
 use std::{
     collections::BTreeMap,
@@ -21,14 +21,18 @@ type Stored = BTreeMap<String, String>;
 
 /// The token for the configured server, if there is one.
 ///
-/// The first of: `--token-file` or `token_file`; SWELL_TOKEN; the one that `swell login` stored for this address; on the server's own
-/// machine, the admin token in its data folder, if this user may read it.
+/// The first of: `--token-file` or `token_file`; SWELL_TOKEN; the one that `swell login` stored for
+/// this address; on the server's own machine, the admin token in its data folder, if this user may
+/// read it.
 ///
-/// The first two name no server, so one that the project file chose gets the stored token in their place, or the command fails.
+/// The first two name no server, so one that the project file chose gets the stored token in their
+/// place, or the command fails.
 pub fn find(settings: &Settings, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<String>> {
     let addr = settings.value("addr").unwrap_or_default();
-    let from_file = settings.value("token_file").map(|path| read_secret(Path::new(path))).transpose()?;
-    let Some(given) = from_file.or_else(|| var("SWELL_TOKEN").filter(|token| !token.is_empty())) else {
+    let from_file =
+        settings.value("token_file").map(|path| read_secret(Path::new(path))).transpose()?;
+    let Some(given) = from_file.or_else(|| var("SWELL_TOKEN").filter(|token| !token.is_empty()))
+    else {
         return common_token(addr, |addr| known_for(addr, var));
     };
     if !is_chosen_by_project(settings) {
@@ -37,8 +41,11 @@ pub fn find(settings: &Settings, var: &dyn Fn(&str) -> Option<String>) -> Result
     if let Some(stored) = common_token(addr, |addr| stored_for(addr, var))? {
         return Ok(Some(stored));
     }
-    let detail = format!("the project file chose the server {addr}, and your token was not given for that server");
-    Err(Failure::usage(detail).hint(format!("if you trust it, set SWELL_ADDR={addr} or run `swell login --addr {addr}`")))
+    let detail = format!(
+        "the project file chose the server {addr}, and your token was not given for that server"
+    );
+    Err(Failure::usage(detail)
+        .hint(format!("if you trust it, set SWELL_ADDR={addr} or run `swell login --addr {addr}`")))
 }
 
 /// Whether the address comes from the project file, which anybody who can commit may have written.
@@ -46,8 +53,12 @@ pub fn is_chosen_by_project(settings: &Settings) -> bool {
     settings.get("addr").is_some_and(|setting| matches!(setting.origin, Origin::Project(_)))
 }
 
-/// The token that all servers in `addr` share: it may go to any of them, so it must have been given for each.
-fn common_token(addr: &str, token_for: impl Fn(&str) -> Result<Option<String>>) -> Result<Option<String>> {
+/// The token that all servers in `addr` share: it may go to any of them, so it must have been given
+/// for each.
+fn common_token(
+    addr: &str,
+    token_for: impl Fn(&str) -> Result<Option<String>>,
+) -> Result<Option<String>> {
     let mut tokens = addr.split(',').map(token_for).collect::<Result<Vec<_>>>()?;
     tokens.dedup();
     Ok(tokens.pop().flatten().filter(|_| tokens.is_empty()))
@@ -64,12 +75,14 @@ fn known_for(addr: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<Option<
     }
     let named = var("SWELL_DATA").map(PathBuf::from);
     // The server of `swell dev` has its data folder below that of `swell dev`.
-    let of_dev = named.iter().cloned().chain([default_data_dir("dev")]).map(|folder| folder.join("server"));
+    let of_dev =
+        named.iter().cloned().chain([default_data_dir("dev")]).map(|folder| folder.join("server"));
     let folders = named.iter().cloned().chain(of_dev).chain([default_data_dir("server")]);
     Ok(folders.into_iter().find_map(|folder| local(&folder, addr)))
 }
 
-/// The admin token of the server with the data folder `folder`, if it is running on this machine and listens at `addr`.
+/// The admin token of the server with the data folder `folder`, if it is running on this machine
+/// and listens at `addr`.
 fn local(folder: &Path, addr: &str) -> Option<String> {
     let url = reqwest::Url::parse(addr).ok()?;
     let is_here = swell_system::sockets::is_loopback(url.host_str()?);
@@ -77,10 +90,12 @@ fn local(folder: &Path, addr: &str) -> Option<String> {
     if is_its { read_secret(&folder.join("tokens/admin")).ok() } else { None }
 }
 
-/// Stores `token` for each server in `addr`, in a file that only its owner can read. Returns the file.
+/// Stores `token` for each server in `addr`, in a file that only its owner can read. Returns the
+/// file.
 pub fn store(addr: &str, token: &str, var: &dyn Fn(&str) -> Option<String>) -> Result<PathBuf> {
-    let path = stored_file(var)
-        .ok_or_else(|| Failure::usage("no home folder to store the token in").hint("set HOME, or use SWELL_TOKEN"))?;
+    let path = stored_file(var).ok_or_else(|| {
+        Failure::usage("no home folder to store the token in").hint("set HOME, or use SWELL_TOKEN")
+    })?;
     let mut stored = read_stored(&path)?;
     stored.extend(addr.split(',').map(|addr| (normal(addr), token.to_owned())));
     let text = toml::to_string(&stored).map_err(|error| Failure::usage(error.to_string()))?;
@@ -100,17 +115,27 @@ fn read_stored(path: &Path) -> Result<Stored> {
     }
     let text = read_secret(path)?;
     toml::from_str(&text).map_err(|error| {
-        Failure::new(super::Exit::Usage, "configuration", format!("{}: {}", path.display(), error.message()))
-            .hint("delete it and run `swell login` again")
+        Failure::new(
+            super::Exit::Usage,
+            "configuration",
+            format!("{}: {}", path.display(), error.message()),
+        )
+        .hint("delete it and run `swell login` again")
     })
 }
 
 /// The text of a file that must not be readable by other users.
 fn read_secret(path: &Path) -> Result<String> {
-    let mode = fs::metadata(path).map_err(|error| file_error("read", path, &error))?.permissions().mode() & 0o777;
+    let mode =
+        fs::metadata(path).map_err(|error| file_error("read", path, &error))?.permissions().mode()
+            & 0o777;
     if mode & 0o077 != 0 {
-        let detail = format!("`{}` holds a token and is readable by other users (mode {mode:o})", path.display());
-        return Err(Failure::new(super::Exit::Usage, "exposed", detail).hint(format!("run `chmod 600 {}`", path.display())));
+        let detail = format!(
+            "`{}` holds a token and is readable by other users (mode {mode:o})",
+            path.display()
+        );
+        return Err(Failure::new(super::Exit::Usage, "exposed", detail)
+            .hint(format!("run `chmod 600 {}`", path.display())));
     }
     let text = fs::read_to_string(path).map_err(|error| file_error("read", path, &error))?;
     Ok(text.trim().to_owned())
@@ -121,8 +146,12 @@ pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let new = path.with_extension(format!("new.{}", std::process::id()));
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    let renamed = file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&new, path));
+    let mut file =
+        fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+    let renamed = file
+        .write_all(text.as_bytes())
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&new, path));
     if renamed.is_err() {
         // The first error is the one to report.
         fs::remove_file(&new).ok();
@@ -133,7 +162,8 @@ pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
 
 /// The canonical form of an address.
 fn normal(addr: &str) -> String {
-    reqwest::Url::parse(addr).map_or_else(|_| addr.to_owned(), |url| url.to_string().trim_end_matches('/').to_owned())
+    reqwest::Url::parse(addr)
+        .map_or_else(|_| addr.to_owned(), |url| url.to_string().trim_end_matches('/').to_owned())
 }
 
 #[cfg(test)]
@@ -143,7 +173,11 @@ mod tests {
     use crate::{config::Sources, globals::Globals};
 
     fn settings(folder: &Path, var: &dyn Fn(&str) -> Option<String>) -> Settings {
-        Settings::from_sources(&Globals::default(), &Sources { var, folder, system_file: &folder.join("none") }).unwrap()
+        Settings::from_sources(
+            &Globals::default(),
+            &Sources { var, folder, system_file: &folder.join("none") },
+        )
+        .unwrap()
     }
 
     #[test]
@@ -162,7 +196,10 @@ mod tests {
             }
         };
         let (right, wrong) = (at("http://10.0.0.1:7400/"), at("http://10.0.0.2:7400"));
-        assert_eq!(find(&settings(dir.path(), &right), &right).unwrap().as_deref(), Some("swell_developer_1"));
+        assert_eq!(
+            find(&settings(dir.path(), &right), &right).unwrap().as_deref(),
+            Some("swell_developer_1")
+        );
         assert_eq!(find(&settings(dir.path(), &wrong), &wrong).unwrap(), None);
         let both = at("http://10.0.0.2:7400,http://10.0.0.1:7400");
         assert_eq!(find(&settings(dir.path(), &both), &both).unwrap(), None);
@@ -189,7 +226,10 @@ mod tests {
             _ => None,
         };
         store("https://project.example:1", "swell_developer_2", &var).unwrap();
-        assert_eq!(find(&settings(dir.path(), &var), &var).unwrap().as_deref(), Some("swell_developer_2"));
+        assert_eq!(
+            find(&settings(dir.path(), &var), &var).unwrap().as_deref(),
+            Some("swell_developer_2")
+        );
     }
 
     #[test]
@@ -211,6 +251,10 @@ mod tests {
         assert_eq!(local(&data, "http://127.0.0.1:7400"), None);
         assert_eq!(local(&data, "http://10.0.0.1:7999"), None);
         drop(server);
-        assert_eq!(local(&data, "http://127.0.0.1:7999"), None, "another program may listen there now");
+        assert_eq!(
+            local(&data, "http://127.0.0.1:7999"),
+            None,
+            "another program may listen there now"
+        );
     }
 }

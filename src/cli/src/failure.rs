@@ -1,11 +1,12 @@
-//! How a command ends: the exit codes that all commands share, and failures that say what failed, why, and what to do next.
-//! Knows nothing of HTTP.
+//! How a command ends: the exit codes that all commands share, and failures that say what failed,
+//! why, and what to do next. Knows nothing of HTTP.
 
 use std::{fmt, io, process::ExitCode};
 
 use serde_json::{Value, json};
 
-/// The exit codes, shared by all commands. Their comments are their meanings in docs/reference/commands.md.
+/// The exit codes, shared by all commands. Their comments are their meanings in
+/// docs/reference/commands.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
@@ -112,7 +113,8 @@ impl Failure {
         self.0.exit == Exit::Unreachable || self.0.is_server_fault
     }
 
-    /// Says that only the wait failed, and that the change which the clause `made` describes stands.
+    /// Says that only the wait failed, and that the change which the clause `made` describes
+    /// stands.
     pub fn after_change(mut self, made: &str) -> Self {
         self.0.detail = format!("{made}, but waiting for the end failed: {}", self.0.detail);
         self
@@ -148,8 +150,17 @@ impl Failure {
 
     /// The choices that the server offers where one is missing.
     pub fn choices(&self) -> Vec<String> {
-        let choices = self.0.problem.as_ref().and_then(|problem| problem.get("choices")).and_then(Value::as_array);
-        choices.into_iter().flatten().filter_map(|choice| choice.as_str().map(str::to_owned)).collect()
+        let choices = self
+            .0
+            .problem
+            .as_ref()
+            .and_then(|problem| problem.get("choices"))
+            .and_then(Value::as_array);
+        choices
+            .into_iter()
+            .flatten()
+            .filter_map(|choice| choice.as_str().map(str::to_owned))
+            .collect()
     }
 
     /// A text field of the server's problem.
@@ -157,7 +168,8 @@ impl Failure {
         self.0.problem.as_ref()?.get(name)?.as_str()
     }
 
-    /// Whether the reader of standard output is gone (`swell … | head`): no message is printed then.
+    /// Whether the reader of standard output is gone (`swell … | head`): no message is printed
+    /// then.
     pub fn is_closed_output(&self) -> bool {
         self.0.code == CLOSED_OUTPUT
     }
@@ -213,7 +225,9 @@ mod tests {
     #[test]
     fn failure_display_shows_code_holder_and_hint() {
         let problem = json!({ "status": 409, "holder": "rollout/r7", "choices": ["a", "b"] });
-        let failure = Failure::new(Exit::Conflict, "held", "production is held").hint("swell abort r7").problem(problem);
+        let failure = Failure::new(Exit::Conflict, "held", "production is held")
+            .hint("swell abort r7")
+            .problem(problem);
         insta::assert_snapshot!(failure, @r"
         error[held]: production is held
           held by: rollout/r7
@@ -221,6 +235,9 @@ mod tests {
         ");
         assert_eq!(failure.choices(), ["a", "b"]);
         let json = failure.to_json();
-        assert_eq!((&json["error"]["exit"], &json["error"]["holder"]), (&json!(7), &json!("rollout/r7")));
+        assert_eq!(
+            (&json["error"]["exit"], &json["error"]["holder"]),
+            (&json!(7), &json!("rollout/r7"))
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The options that every command takes. Knows nothing of commands, so that settings and context can use it.
+//! The options that every command takes. Knows nothing of commands, so that settings and context
+//! can use it.
 
 use std::path::PathBuf;
 
@@ -20,7 +21,8 @@ pub struct Globals {
     /// Configuration file to read in place of the default one
     #[arg(long = "config", global = true, value_name = "FILE")]
     pub config_file: Option<PathBuf>,
-    /// Whether `--config` and SWELL_CONFIG name the file of a server, which holds no settings of a client
+    /// Whether `--config` and SWELL_CONFIG name the file of a server, which holds no settings of a
+    /// client
     #[arg(skip)]
     pub is_config_of_server: bool,
     /// File that holds the token

@@ -1,4 +1,5 @@
-//! The top-level help, with the commands in groups by purpose. Knows the commands only by their names.
+//! The top-level help, with the commands in groups by purpose. Knows the commands only by their
+//! names.
 
 use clap::Command;
 
@@ -8,7 +9,10 @@ pub const WIDTH_MAX: usize = 110;
 /// The title of each group, and its commands. Every visible command is in exactly one group.
 pub const GROUPS: &[(&str, &[&str])] = &[
     ("Getting started", &["dev", "init", "validate", "schema", "login", "ui", "doctor"]),
-    ("Build", &["pipeline", "repo", "forge", "trigger", "build", "retry", "tests", "artifact", "image"]),
+    (
+        "Build",
+        &["pipeline", "repo", "forge", "trigger", "build", "retry", "tests", "artifact", "image"],
+    ),
     ("Deploy", &["plan", "deploy", "reconfigure", "restart", "undeploy", "flag", "run", "task"]),
     ("Watch", &["status", "logs", "history", "diff", "events"]),
     ("Steer a rollout", &["preview", "approve", "promote", "pause", "resume"]),
@@ -21,7 +25,8 @@ pub const GROUPS: &[(&str, &[&str])] = &[
 ];
 
 /// The end of `swell -h`.
-const SHORT_END: &str = "Run `swell --help` to see what each does, or `swell COMMAND --help` for one.";
+const SHORT_END: &str =
+    "Run `swell --help` to see what each does, or `swell COMMAND --help` for one.";
 
 /// The end of `swell --help`.
 const LONG_END: &str = "\
@@ -36,34 +41,49 @@ Exit codes:
 The server is --addr, SWELL_ADDR, `addr` in a configuration file, or http://127.0.0.1:7400.
 Run `swell config show --origin` to see which applies.";
 
-/// Replaces the list of commands in the help of `root`, since clap has no headings for subcommands. `-h` shows the names on one
-/// screen, and `--help` has a line for each command.
+/// Replaces the list of commands in the help of `root`, since clap has no headings for subcommands.
+/// `-h` shows the names on one screen, and `--help` has a line for each command.
 pub fn grouped(root: Command) -> Command {
     let (short, long) = (overview(&root) + SHORT_END, descriptions(&root) + LONG_END);
-    root.help_template("{about-with-newline}\n{usage-heading} {usage}{after-help}").after_help(short).after_long_help(long)
+    root.help_template("{about-with-newline}\n{usage-heading} {usage}{after-help}")
+        .after_help(short)
+        .after_long_help(long)
 }
 
 /// One line for each group.
 fn overview(root: &Command) -> String {
     let header = root.get_styles().get_header();
     let width = GROUPS.iter().map(|(title, _)| title.len()).max().unwrap_or_default();
-    let lines: Vec<String> = GROUPS.iter().map(|(title, names)| format!("  {title:width$}  {}", names.join(" "))).collect();
+    let lines: Vec<String> = GROUPS
+        .iter()
+        .map(|(title, names)| format!("  {title:width$}  {}", names.join(" ")))
+        .collect();
     format!("{header}Commands:{header:#}\n{}\n\n", lines.join("\n"))
 }
 
-/// One section for each group, and one for the options. Each is the help of a command of its own, so clap aligns and wraps it.
+/// One section for each group, and one for the options. Each is the help of a command of its own,
+/// so clap aligns and wraps it.
 fn descriptions(root: &Command) -> String {
     let header = root.get_styles().get_header();
     let section = |title: &str, content: Command| {
-        let mut content = content.disable_help_flag(true).disable_help_subcommand(true).max_term_width(WIDTH_MAX);
+        let mut content =
+            content.disable_help_flag(true).disable_help_subcommand(true).max_term_width(WIDTH_MAX);
         format!("{header}{title}:{header:#}\n{}\n", content.render_help().ansi())
     };
     let mut text = String::new();
     for (title, names) in GROUPS {
         let commands = names.iter().filter_map(|name| root.find_subcommand(name));
-        let lines =
-            commands.map(|full| Command::new(full.get_name().to_owned()).about(full.get_about().cloned().unwrap_or_default()));
-        text += &section(title, Command::new("swell").subcommands(lines).help_template("{subcommands}"));
+        let lines = commands.map(|full| {
+            Command::new(full.get_name().to_owned())
+                .about(full.get_about().cloned().unwrap_or_default())
+        });
+        text += &section(
+            title,
+            Command::new("swell").subcommands(lines).help_template("{subcommands}"),
+        );
     }
-    text + &section("Global options", Command::new("swell").args(root.get_arguments().cloned()).help_template("{options}"))
+    text + &section(
+        "Global options",
+        Command::new("swell").args(root.get_arguments().cloned()).help_template("{options}"),
+    )
 }

@@ -1,5 +1,5 @@
-//! Formats numbers, times and sizes for people, and finds the name that a mistyped one most likely means. Pure: the current time
-//! is an argument.
+//! Formats numbers, times and sizes for people, and finds the name that a mistyped one most likely
+//! means. Pure: the current time is an argument.
 
 use jiff::{Timestamp as Moment, tz::TimeZone};
 
@@ -11,7 +11,10 @@ const SIMILARITY_MIN: f64 = 0.8;
 /// The name most similar to `unknown`, if any is similar enough to be suggested.
 pub fn closest(unknown: &str, names: impl IntoIterator<Item = String>) -> Option<String> {
     let scored = names.into_iter().map(|name| (strsim::jaro_winkler(unknown, &name), name));
-    scored.filter(|(score, _)| *score >= SIMILARITY_MIN).max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, name)| name)
+    scored
+        .filter(|(score, _)| *score >= SIMILARITY_MIN)
+        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .map(|(_, name)| name)
 }
 
 /// A duration with at most two units: `850ms`, `12s`, `3m20s`, `2h05m`, `4d3h`.
@@ -27,10 +30,15 @@ pub fn duration(ms: u64) -> String {
 }
 
 fn two(large: u64, large_unit: char, small: u64, small_unit: char) -> String {
-    if small == 0 { format!("{large}{large_unit}") } else { format!("{large}{large_unit}{small:02}{small_unit}") }
+    if small == 0 {
+        format!("{large}{large_unit}")
+    } else {
+        format!("{large}{large_unit}{small:02}{small_unit}")
+    }
 }
 
-/// The time from `at_ms` to `now_ms`: `3m20s ago`, `now`. A time in the future, by another machine's clock, counts as now.
+/// The time from `at_ms` to `now_ms`: `3m20s ago`, `now`. A time in the future, by another
+/// machine's clock, counts as now.
 pub fn ago(at_ms: u64, now_ms: u64) -> String {
     let passed = now_ms.saturating_sub(at_ms);
     if passed < 1000 { "now".to_owned() } else { format!("{} ago", duration(passed)) }
@@ -76,11 +84,22 @@ pub fn short(id: &str) -> &str {
 
 /// A text on one line of at most `chars_max` characters, without control characters.
 pub fn one_line(text: &str, chars_max: usize) -> String {
-    let line: String = text.split_whitespace().collect::<Vec<_>>().join(" ").chars().filter(|c| !c.is_control()).collect();
-    if line.chars().count() <= chars_max { line } else { line.chars().take(chars_max.saturating_sub(1)).chain(['…']).collect() }
+    let line: String = text
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
+        .chars()
+        .filter(|c| !c.is_control())
+        .collect();
+    if line.chars().count() <= chars_max {
+        line
+    } else {
+        line.chars().take(chars_max.saturating_sub(1)).chain(['…']).collect()
+    }
 }
 
-/// A program's output, made safe to print on a terminal: escape sequences, colors among them, are removed.
+/// A program's output, made safe to print on a terminal: escape sequences, colors among them, are
+/// removed.
 pub fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
@@ -114,15 +133,24 @@ mod tests {
 
     #[test]
     fn duration_is_shown_with_at_most_two_units() {
-        let shown: Vec<_> = [850, 12_000, 200_000, 180_000, 7_500_000, 97_200_000].into_iter().map(duration).collect();
+        let shown: Vec<_> = [850, 12_000, 200_000, 180_000, 7_500_000, 97_200_000]
+            .into_iter()
+            .map(duration)
+            .collect();
         assert_eq!(shown, ["850ms", "12s", "3m20s", "3m", "2h05m", "1d03h"]);
-        assert_eq!((ago(1_000, 61_000).as_str(), ago(5, 6).as_str(), ago(9, 5).as_str()), ("1m ago", "now", "now"));
+        assert_eq!(
+            (ago(1_000, 61_000).as_str(), ago(5, 6).as_str(), ago(9, 5).as_str()),
+            ("1m ago", "now", "now")
+        );
         assert_eq!(date_time(0, &TimeZone::UTC), "1970-01-01 00:00:00");
     }
 
     #[test]
     fn escape_sequences_in_output_are_removed() {
-        assert_eq!(printable("\u{1b}[31mred\u{1b}[0m\r\nx\u{7}\u{1b}]0;title\u{7}y\rz"), "red\nx\u{fffd}y\nz");
+        assert_eq!(
+            printable("\u{1b}[31mred\u{1b}[0m\r\nx\u{7}\u{1b}]0;title\u{7}y\rz"),
+            "red\nx\u{fffd}y\nz"
+        );
         assert_eq!(printable("a\u{1b}]0;no end\nb\u{1b}\nc"), "a\nb\nc");
         assert_eq!(one_line("a\n  b\u{1b}[2J c", 6), "a b[2…");
     }

@@ -35,7 +35,8 @@ impl Interrupt {
         self.pressed.cancelled().await;
     }
 
-    /// Runs `work` until it ends, or until Ctrl-C or SIGTERM. It is dropped then, so that it removes what it has begun.
+    /// Runs `work` until it ends, or until Ctrl-C or SIGTERM. It is dropped then, so that it
+    /// removes what it has begun.
     ///
     /// For the last work of a command: afterward, neither signal ends the process.
     pub async fn cancelable<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {

@@ -27,11 +27,17 @@ impl<'a> NewFile<'a> {
     /// Fails if something is at `path`.
     pub fn create(path: &'a Path) -> Result<Self> {
         if path.symlink_metadata().is_ok() {
-            return Err(Failure::usage(format!("`{}` exists", path.display())).hint("name a new file"));
+            return Err(
+                Failure::usage(format!("`{}` exists", path.display())).hint("name a new file")
+            );
         }
         let unfinished = path.with_added_extension(format!("unfinished-{:08x}", fastrand::u32(..)));
         let file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished);
-        Ok(Self { path, unfinished, file: file.map_err(|error| file_error("create", path, &error))? })
+        Ok(Self {
+            path,
+            unfinished,
+            file: file.map_err(|error| file_error("create", path, &error))?,
+        })
     }
 
     /// Appends some bytes.
@@ -45,7 +51,8 @@ impl<'a> NewFile<'a> {
         loop {
             let Ok(Ok(chunk)) = tokio::time::timeout(STALL_MAX, response.chunk()).await else {
                 let detail = format!("the {what} broke off after {}", human::bytes(size));
-                return Err(Failure::new(Exit::Failed, "incomplete", detail).hint("the server's log says why; try again"));
+                return Err(Failure::new(Exit::Failed, "incomplete", detail)
+                    .hint("the server's log says why; try again"));
             };
             let Some(chunk) = chunk else { return Ok(size) };
             self.write(&chunk)?;

@@ -1,5 +1,5 @@
-//! Keeps a report from saying the same thing twice. The server's answers give a cause in several places, since programs read only one
-//! of them. Pure.
+//! Keeps a report from saying the same thing twice. The server's answers give a cause in several
+//! places, since programs read only one of them. Pure.
 
 /// Lines of the longest passage whose repetitions are folded, such as a stack trace.
 const PASSAGE_LINES_MAX: usize = 40;
@@ -34,7 +34,8 @@ impl Once {
     /// The clauses of `text`, which colons separate, that were not said before.
     pub fn new_clauses(&mut self, text: &str) -> Option<String> {
         let is_new = |clause: &&str| clause.len() < CLAUSE_BYTES_MIN || self.say(clause).is_some();
-        Some(text.split(": ").filter(is_new).collect::<Vec<_>>().join(": ")).filter(|rest| !rest.is_empty())
+        Some(text.split(": ").filter(is_new).collect::<Vec<_>>().join(": "))
+            .filter(|rest| !rest.is_empty())
     }
 }
 
@@ -42,10 +43,16 @@ impl Once {
 pub fn folded(mut lines: &[&str]) -> Vec<String> {
     let mut shown = Vec::new();
     while !lines.is_empty() {
-        let repeats = |length: usize| lines.chunks_exact(length).skip(1).take_while(|next| *next == &lines[..length]).count();
-        let passages = (1..=PASSAGE_LINES_MAX.min(lines.len() / 2)).map(|length| (length, repeats(length)));
+        let repeats = |length: usize| {
+            lines.chunks_exact(length).skip(1).take_while(|next| *next == &lines[..length]).count()
+        };
+        let passages =
+            (1..=PASSAGE_LINES_MAX.min(lines.len() / 2)).map(|length| (length, repeats(length)));
         // The shortest of the passages that save the most lines.
-        let best = passages.rev().max_by_key(|(length, more)| length * more).filter(|(length, more)| length * more > 1);
+        let best = passages
+            .rev()
+            .max_by_key(|(length, more)| length * more)
+            .filter(|(length, more)| length * more > 1);
         let (length, more) = best.unwrap_or((1, 0));
         shown.extend(lines[..length].iter().map(|line| (*line).to_owned()));
         let times = if more == 1 { "once more".to_owned() } else { format!("{more} more times") };
@@ -67,14 +74,20 @@ mod tests {
     fn repeated_lines_and_passages_are_folded() {
         assert_eq!(folded(&["GET /"; 29]), ["GET /", "(the line above repeats 28 more times)"]);
         let lines = ["start", "panic", "start", "panic", "start", "panic", "end", "end"];
-        assert_eq!(folded(&lines), ["start", "panic", "(the 2 lines above repeat 2 more times)", "end", "end"]);
+        assert_eq!(
+            folded(&lines),
+            ["start", "panic", "(the 2 lines above repeat 2 more times)", "end", "end"]
+        );
     }
 
     #[test]
     fn cause_is_said_once() {
         let mut once = Once::after("r7 is rolled-back: web-1 failed: app exited with 1");
         assert_eq!(once.cause("app exited with 1"), "");
-        assert_eq!(once.new_clauses("too many failures: app exited with 1").as_deref(), Some("too many failures"));
+        assert_eq!(
+            once.new_clauses("too many failures: app exited with 1").as_deref(),
+            Some("too many failures")
+        );
         assert_eq!(once.new_clauses("too many failures: app exited with 1"), None);
     }
 }

@@ -1,5 +1,5 @@
-//! Standard output for the result, standard error for everything else; with or without color, as text or JSON. Tables and lists of
-//! fields. Knows nothing of what is printed.
+//! Standard output for the result, standard error for everything else; with or without color, as
+//! text or JSON. Tables and lists of fields. Knows nothing of what is printed.
 
 use std::{
     borrow::Cow,
@@ -153,7 +153,9 @@ impl Output {
     pub fn json_line(&self, kind: &str, value: Value) -> Result<()> {
         let mut line = json!({ "type": kind });
         match (&mut line, value) {
-            (Value::Object(line), Value::Object(fields)) => line.extend(fields.into_iter().filter(|(name, _)| name != "type")),
+            (Value::Object(line), Value::Object(fields)) => {
+                line.extend(fields.into_iter().filter(|(name, _)| name != "type"))
+            }
             (Value::Object(line), other) => drop(line.insert(kind.to_owned(), other)),
             _ => {}
         }
@@ -204,10 +206,13 @@ impl Output {
         self.error_line(format!("warning: {}", text.as_ref()));
     }
 
-    /// Prints a line to standard error, also with `--quiet`. A closed standard error is ignored: there is nowhere left to report it.
+    /// Prints a line to standard error, also with `--quiet`. A closed standard error is ignored:
+    /// there is nowhere left to report it.
     pub fn error_line(&self, line: impl AsRef<str>) {
         let mut err = self.err.lock().unwrap_or_else(PoisonError::into_inner);
-        err.write_all(format!("{}\n", harmless(line.as_ref(), self.color)).as_bytes()).and_then(|()| err.flush()).ok();
+        err.write_all(format!("{}\n", harmless(line.as_ref(), self.color)).as_bytes())
+            .and_then(|()| err.flush())
+            .ok();
     }
 
     /// `text` in the color of its tone.
@@ -230,11 +235,13 @@ impl Output {
 /// The sequences that [`Output::paint`] writes.
 const COLORS: [&str; 5] = ["\u{1b}[0m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m", "\u{1b}[33m"];
 
-/// Spells out control characters, so that no text of a developer or a target commands the reader's terminal. The spelling is that of JSON,
-/// which so keeps its meaning. Line breaks and tabs stay, and with `color` our own colors.
+/// Spells out control characters, so that no text of a developer or a target commands the reader's
+/// terminal. The spelling is that of JSON, which so keeps its meaning. Line breaks and tabs stay,
+/// and with `color` our own colors.
 pub(crate) fn harmless(text: &str, color: bool) -> Cow<'_, str> {
     let (mut spelled, mut done) = (String::new(), 0);
-    for (at, c) in text.char_indices().filter(|(_, c)| c.is_control() && !matches!(c, '\n' | '\t')) {
+    for (at, c) in text.char_indices().filter(|(_, c)| c.is_control() && !matches!(c, '\n' | '\t'))
+    {
         if !(color && COLORS.iter().any(|code| text[at..].starts_with(code))) {
             spelled += &format!("{}\\u{:04x}", &text[done..at], u32::from(c));
             done = at + c.len_utf8();
@@ -247,23 +254,34 @@ pub(crate) fn harmless(text: &str, color: bool) -> Cow<'_, str> {
 pub fn tone_of(state: &str) -> Tone {
     match state {
         "deployed" | "ready-to-deploy" | "healthy" | "passed" | "connected" | "pass" => Tone::Good,
-        "rolled-back" | "failed" | "build-failed" | "test-failed" | "timed-out" | "exhausted" | "fail" | "lost" => Tone::Bad,
+        "rolled-back" | "failed" | "build-failed" | "test-failed" | "timed-out" | "exhausted"
+        | "fail" | "lost" => Tone::Bad,
         "degraded" | "down" | "unhealthy" | "unreachable" => Tone::Bad,
         "canceled" | "superseded" | "preempted" => Tone::Faint,
         _ => Tone::Notice,
     }
 }
 
-/// A table without borders, never cut or wrapped, so that it can be searched. Without rows, the text `nothing`.
-pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>, nothing: &str) -> String {
+/// A table without borders, never cut or wrapped, so that it can be searched. Without rows, the
+/// text `nothing`.
+pub fn table<const N: usize>(
+    header: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+    nothing: &str,
+) -> String {
     let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled).set_header(header);
+    table
+        .load_style(presets::NOTHING)
+        .set_content_arrangement(ContentArrangement::Disabled)
+        .set_header(header);
     let mut any = false;
     let mut escapes = Vec::new();
     for row in rows {
         any = true;
         // A line break in a cell, such as a commit message, would split the row.
-        table.add_row(row.map(|cell| lift_escapes(&cell.replace(['\n', '\r', '\t'], " "), &mut escapes)));
+        table.add_row(
+            row.map(|cell| lift_escapes(&cell.replace(['\n', '\r', '\t'], " "), &mut escapes)),
+        );
     }
     if !any {
         return format!("{nothing}\n");
@@ -271,7 +289,8 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }
-    let laid_out: String = table.to_string().lines().map(|line| format!("{}\n", line.trim_end())).collect();
+    let laid_out: String =
+        table.to_string().lines().map(|line| format!("{}\n", line.trim_end())).collect();
     let mut parts = laid_out.split(ESCAPE);
     let first = parts.next().unwrap_or_default().to_owned();
     parts.zip(escapes).fold(first, |text, (part, escape)| text + &escape + part)
@@ -325,17 +344,23 @@ mod tests {
         let (printed, pipe) = io::pipe()?;
         let (out, err) = (Box::new(pipe.try_clone()?), Box::new(pipe));
         let output = Output::new(false, false, Terminal::default(), ColorChoice::Always, out, err);
-        let colors = [Tone::Good, Tone::Bad, Tone::Notice, Tone::Faint].map(|tone| output.paint(tone, "é")).concat();
+        let colors = [Tone::Good, Tone::Bad, Tone::Notice, Tone::Faint]
+            .map(|tone| output.paint(tone, "é"))
+            .concat();
         assert!(output.print(&format!("{colors}\u{1b}]52;c;aWQK\u{7}\t")).is_ok());
         output.error_line("\r\u{9b}2J\u{1b}[8m");
         drop(output);
-        assert_eq!(io::read_to_string(printed)?, colors + "\\u001b]52;c;aWQK\\u0007\t\\u000d\\u009b2J\\u001b[8m\n");
+        assert_eq!(
+            io::read_to_string(printed)?,
+            colors + "\\u001b]52;c;aWQK\\u0007\t\\u000d\\u009b2J\\u001b[8m\n"
+        );
         Ok(())
     }
 
     #[test]
     fn table_aligns_columns_and_shows_text_when_empty() {
-        let rows = [["shop".to_owned(), "shop@12".to_owned()], ["billing".to_owned(), "a\nb".to_owned()]];
+        let rows =
+            [["shop".to_owned(), "shop@12".to_owned()], ["billing".to_owned(), "a\nb".to_owned()]];
         insta::assert_snapshot!(table(["PIPELINE", "RELEASE"], rows, "none"), @r"
         PIPELINE  RELEASE
         shop      shop@12
@@ -347,16 +372,27 @@ mod tests {
     #[test]
     fn color_does_not_shift_table_columns() {
         let sink = || Box::new(io::sink());
-        let output = Output::new(false, false, Terminal::default(), ColorChoice::Always, sink(), sink());
+        let output =
+            Output::new(false, false, Terminal::default(), ColorChoice::Always, sink(), sink());
         let rows = |state: fn(&Output, &str) -> String| {
-            let row = |name: &str, is: &str| [name.to_owned(), state(&output, is), "eu/a".to_owned()];
-            table(["TARGET", "STATE", "ZONE"], [row("web-1", "connected"), row("web-2", "lost"), row("web-3", "odd")], "none")
+            let row =
+                |name: &str, is: &str| [name.to_owned(), state(&output, is), "eu/a".to_owned()];
+            table(
+                ["TARGET", "STATE", "ZONE"],
+                [row("web-1", "connected"), row("web-2", "lost"), row("web-3", "odd")],
+                "none",
+            )
         };
         let painted = rows(|output, state| output.state(state) + ", cordoned");
         assert!(painted.contains("\u{1b}[32mconnected\u{1b}[0m, cordoned  eu/a\n"), "{painted:?}");
         assert!(painted.contains("\u{1b}[31mlost\u{1b}[0m, cordoned       eu/a\n"), "{painted:?}");
-        let without =
-            ["\u{1b}[32m", "\u{1b}[31m", "\u{1b}[33m", "\u{1b}[0m"].iter().fold(painted, |text, code| text.replace(code, ""));
-        assert_eq!(without, rows(|_, state| format!("{state}, cordoned")), "color must not change the layout");
+        let without = ["\u{1b}[32m", "\u{1b}[31m", "\u{1b}[33m", "\u{1b}[0m"]
+            .iter()
+            .fold(painted, |text, code| text.replace(code, ""));
+        assert_eq!(
+            without,
+            rows(|_, state| format!("{state}, cordoned")),
+            "color must not change the layout"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Times that people type to look back: a time of day, a date, or an age. Pure: the current time and zone are arguments.
+//! Times that people type to look back: a time of day, a date, or an age. Pure: the current time
+//! and zone are arguments.
 
 use std::str::FromStr;
 
@@ -44,18 +45,24 @@ impl FromStr for PastTime {
 impl PastTime {
     /// The time in milliseconds since 1970. An earlier time counts as the start of that year.
     pub fn resolve(self, now_ms: u64, zone: &TimeZone) -> Result<u64> {
-        let at = self.signed_ms(now_ms, zone).map_err(|error| Failure::usage(format!("the time is out of range: {error}")))?;
+        let at = self
+            .signed_ms(now_ms, zone)
+            .map_err(|error| Failure::usage(format!("the time is out of range: {error}")))?;
         Ok(u64::try_from(at).unwrap_or(0))
     }
 
     fn signed_ms(self, now_ms: u64, zone: &TimeZone) -> Result<i64, jiff::Error> {
-        let local = |time: DateTime| time.to_zoned_datetime(zone.clone()).map(|zoned| zoned.timestamp().as_millisecond());
+        let local = |time: DateTime| {
+            time.to_zoned_datetime(zone.clone()).map(|zoned| zoned.timestamp().as_millisecond())
+        };
         match self {
             Self::Age(age) => Ok(now_ms.saturating_sub(age.0) as i64),
             Self::Exact(time) => Ok(time.as_millisecond()),
             Self::Local(time) => local(time),
             Self::Clock(time) => {
-                let today = Timestamp::from_millisecond(now_ms as i64)?.to_zoned_datetime(zone.clone()).date();
+                let today = Timestamp::from_millisecond(now_ms as i64)?
+                    .to_zoned_datetime(zone.clone())
+                    .date();
                 match local(today.to_datetime(time))? {
                     at if at <= now_ms as i64 => Ok(at),
                     _ => local(today.yesterday()?.to_datetime(time)),
@@ -96,7 +103,10 @@ mod tests {
     #[test]
     fn other_text_is_refused_with_what_to_write() {
         for wrong in ["", "2", "0214", "25:00", "yesterday", "2027-02-30"] {
-            assert!(wrong.parse::<PastTime>().unwrap_err().starts_with("write a time such as 02:14"), "{wrong}");
+            assert!(
+                wrong.parse::<PastTime>().unwrap_err().starts_with("write a time such as 02:14"),
+                "{wrong}"
+            );
         }
     }
 }

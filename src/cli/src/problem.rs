@@ -1,4 +1,5 @@
-//! Maps a server's error answers (RFC 9457 problems) to failures with exit codes. Knows nothing of commands.
+//! Maps a server's error answers (RFC 9457 problems) to failures with exit codes. Knows nothing of
+//! commands.
 
 use reqwest::StatusCode;
 use serde_json::Value;
@@ -10,9 +11,11 @@ const SHOWN_CHARS_MAX: usize = 200;
 
 /// The failure for an error answer.
 pub fn failure(status: StatusCode, body: &[u8]) -> Failure {
-    let problem: Option<Value> = serde_json::from_slice(body).ok().filter(|value: &Value| value.get("code").is_some());
+    let problem: Option<Value> =
+        serde_json::from_slice(body).ok().filter(|value: &Value| value.get("code").is_some());
     let Some(problem) = problem else {
-        let text: String = String::from_utf8_lossy(body).trim().chars().take(SHOWN_CHARS_MAX).collect();
+        let text: String =
+            String::from_utf8_lossy(body).trim().chars().take(SHOWN_CHARS_MAX).collect();
         let what = if text.is_empty() {
             format!("the server answered {status}")
         } else {
@@ -27,7 +30,8 @@ pub fn failure(status: StatusCode, body: &[u8]) -> Failure {
 
 /// The failure for a problem.
 pub fn of_problem(status: StatusCode, problem: Value) -> Failure {
-    let text = |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let text =
+        |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     let code = text("code");
     Failure::new(exit_of(status, &code), &code, text("detail"))
         .hint(text("hint"))
@@ -39,7 +43,9 @@ pub fn of_problem(status: StatusCode, problem: Value) -> Failure {
 pub fn exit_of(status: StatusCode, code: &str) -> Exit {
     match code {
         // Sent as conflicts, but the command must be corrected: nothing holds a lock.
-        "ambiguous" | "invalid_file" | "no_log" | "no_release" | "not_deployed" => return Exit::Usage,
+        "ambiguous" | "invalid_file" | "no_log" | "no_release" | "not_deployed" => {
+            return Exit::Usage;
+        }
         "no_leader" | "busy" | "stopped" => return Exit::Unreachable,
         _ => {}
     }
@@ -76,8 +82,10 @@ mod tests {
             (410, "artifact_deleted", Exit::Failed),
         ];
         for (status, code, exit) in cases {
-            let body = serde_json::json!({ "code": code, "detail": "it is so", "hint": "do this" }).to_string();
-            let failure = failure(StatusCode::from_u16(status).unwrap_or_default(), body.as_bytes());
+            let body = serde_json::json!({ "code": code, "detail": "it is so", "hint": "do this" })
+                .to_string();
+            let failure =
+                failure(StatusCode::from_u16(status).unwrap_or_default(), body.as_bytes());
             assert_eq!((failure.exit(), failure.code()), (exit, code));
         }
     }

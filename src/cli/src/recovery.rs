@@ -39,9 +39,19 @@ pub trait Recovery: Sync {
     /// Restores into a temporary folder in `below`, and removes it again.
     fn rehearse(&self, backup: &BackupFile, below: &Path) -> Result<BackupManifest>;
 
-    /// Returns the folder that [`Recovery::begin_generation`] would change, and the moment from which it would go on.
-    fn plan(&self, backup: Option<&BackupFile>, server: MemberArgs) -> Result<(PathBuf, RecoveryPoint)>;
+    /// Returns the folder that [`Recovery::begin_generation`] would change, and the moment from
+    /// which it would go on.
+    fn plan(
+        &self,
+        backup: Option<&BackupFile>,
+        server: MemberArgs,
+    ) -> Result<(PathBuf, RecoveryPoint)>;
 
-    /// Makes `server` the only one of a new generation: from `backup`, or else from what its folder holds.
-    fn begin_generation(&self, backup: Option<&BackupFile>, server: MemberArgs) -> Result<NewGeneration>;
+    /// Makes `server` the only one of a new generation: from `backup`, or else from what its folder
+    /// holds.
+    fn begin_generation(
+        &self,
+        backup: Option<&BackupFile>,
+        server: MemberArgs,
+    ) -> Result<NewGeneration>;
 }

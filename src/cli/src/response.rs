@@ -1,4 +1,5 @@
-//! What one try of a request ends with: an answer, or a failure and whether to try again. Knows nothing of other tries and servers.
+//! What one try of a request ends with: an answer, or a failure and whether to try again. Knows
+//! nothing of other tries and servers.
 
 use std::time::Duration;
 
@@ -11,8 +12,7 @@ use super::{
 };
 
 /// The way out for a client that cannot verify its server.
-pub const TRUST: &str =
-    "use the address that the server advertises, and trust its cluster with `swell login --ca-hash HASH` or --ca-file";
+pub const TRUST: &str = "use the address that the server advertises, and trust its cluster with `swell login --ca-hash HASH` or --ca-file";
 /// The longest wait before another try, whatever the server asks for.
 pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The largest answer that is read, in bytes.
@@ -40,30 +40,41 @@ pub async fn once(request: RequestBuilder, addr: &str) -> Result<Success, Reques
     let response = request.send().await.map_err(|error| unreachable(addr, &error))?;
     let status = response.status();
     let retry_after = retry_after(&response);
-    let is_stale = response.headers().get("swell-consistency").is_some_and(|value| value == "local");
+    let is_stale =
+        response.headers().get("swell-consistency").is_some_and(|value| value == "local");
     let body = whole(response).await.map_err(|error| unreachable(addr, &error))?;
     if status.is_success() {
         let json = if body.is_empty() { Ok(Value::Null) } else { serde_json::from_slice(&body) };
         return json.map(|value| Success { value, is_stale }).map_err(|_| {
             let detail = format!("{addr} sent an answer that is not JSON");
-            let failure =
-                Failure::new(Exit::Failed, "not_json", detail).hint("check that --addr is the address of a Groundswell server");
-            RequestError { failure, retryable: false, retry_after: Duration::ZERO, is_outcome_unknown: false }
+            let failure = Failure::new(Exit::Failed, "not_json", detail)
+                .hint("check that --addr is the address of a Groundswell server");
+            RequestError {
+                failure,
+                retryable: false,
+                retry_after: Duration::ZERO,
+                is_outcome_unknown: false,
+            }
         });
     }
     let retryable = matches!(
         status,
-        StatusCode::TOO_MANY_REQUESTS | StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
+        StatusCode::TOO_MANY_REQUESTS
+            | StatusCode::BAD_GATEWAY
+            | StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::GATEWAY_TIMEOUT
     ) && !is_final(&body);
     let failure = problem::failure(status, &body);
     // A leader may have appended the change before it lost its majority or stopped.
-    let is_outcome_unknown = status == StatusCode::GATEWAY_TIMEOUT || matches!(failure.code(), "no_leader" | "stopped");
+    let is_outcome_unknown =
+        status == StatusCode::GATEWAY_TIMEOUT || matches!(failure.code(), "no_leader" | "stopped");
     Err(RequestError { failure, retryable, retry_after, is_outcome_unknown })
 }
 
 /// The time that the server asks to wait, up to [`RETRY_DELAY_MAX`].
 pub fn retry_after(response: &Response) -> Duration {
-    let secs = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let secs =
+        response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
     Duration::from_secs(secs.unwrap_or(0)).min(RETRY_DELAY_MAX)
 }
 
@@ -90,29 +101,57 @@ pub fn unreachable(addr: &str, error: &reqwest::Error) -> RequestError {
     let cause = innermost(error);
     // The type of the error is hidden in several layers of `io::Error`.
     if cause.contains("invalid peer certificate") {
-        let failure = Failure::new(Exit::NotAllowed, "untrusted", format!("failed to verify {addr}: {cause}")).hint(TRUST);
-        return RequestError { failure, retryable: false, retry_after: Duration::ZERO, is_outcome_unknown: false };
+        let failure = Failure::new(
+            Exit::NotAllowed,
+            "untrusted",
+            format!("failed to verify {addr}: {cause}"),
+        )
+        .hint(TRUST);
+        return RequestError {
+            failure,
+            retryable: false,
+            retry_after: Duration::ZERO,
+            is_outcome_unknown: false,
+        };
     }
-    let detail =
-        if error.is_timeout() { format!("{addr} did not answer in time") } else { format!("failed to reach {addr}: {cause}") };
+    let detail = if error.is_timeout() {
+        format!("{addr} did not answer in time")
+    } else {
+        format!("failed to reach {addr}: {cause}")
+    };
     let failure = Failure::new(Exit::Unreachable, "unreachable", detail)
         .hint("start the server (for a trial, `swell dev`), or name another with --addr or SWELL_ADDR; `swell doctor` checks the connection");
     let is_outcome_unknown = !error.is_builder() && !error.is_connect();
-    RequestError { failure, retryable: !error.is_builder(), retry_after: Duration::ZERO, is_outcome_unknown }
+    RequestError {
+        failure,
+        retryable: !error.is_builder(),
+        retry_after: Duration::ZERO,
+        is_outcome_unknown,
+    }
 }
 
 /// For a stale answer that the command cannot use.
 pub fn stale(addr: &str) -> RequestError {
-    let detail = format!("{addr} is out of touch with a leader, and this command needs the current state");
+    let detail =
+        format!("{addr} is out of touch with a leader, and this command needs the current state");
     let failure = Failure::new(Exit::Unreachable, "no_leader", detail)
         .hint("retry in a few seconds; `swell cluster status` shows the servers");
     // The answer came at once, and an election takes seconds.
-    RequestError { failure, retryable: true, retry_after: RETRY_DELAY_MAX, is_outcome_unknown: false }
+    RequestError {
+        failure,
+        retryable: true,
+        retry_after: RETRY_DELAY_MAX,
+        is_outcome_unknown: false,
+    }
 }
 
 /// For a server that stayed silent.
 pub fn no_answer(addr: &str, within: Duration) -> Failure {
-    Failure::new(Exit::Unreachable, "unreachable", format!("{addr} did not answer within {} s", within.as_secs()))
+    Failure::new(
+        Exit::Unreachable,
+        "unreachable",
+        format!("{addr} did not answer within {} s", within.as_secs()),
+    )
 }
 
 /// The text of the first cause of `error`.

@@ -15,7 +15,8 @@ impl Backoff {
         Self { next: first, longest }
     }
 
-    /// The next delay, randomly shortened by up to half, so that clients of one failed server do not reconnect together.
+    /// The next delay, randomly shortened by up to half, so that clients of one failed server do
+    /// not reconnect together.
     pub fn wait(&mut self) -> Duration {
         let wait = self.next;
         self.next = (self.next * 2).min(self.longest);

@@ -1,5 +1,6 @@
-//! A role's configuration file: the names of its flags as keys, with `_` for `-`. Each value becomes the default of its flag, so
-//! that flags and `SWELL_*` take precedence and clap validates all values alike. Knows nothing of how the settings are used.
+//! A role's configuration file: the names of its flags as keys, with `_` for `-`. Each value
+//! becomes the default of its flag, so that flags and `SWELL_*` take precedence and clap validates
+//! all values alike. Knows nothing of how the settings are used.
 
 use std::{
     any::TypeId,
@@ -33,9 +34,13 @@ pub struct RoleFile {
 }
 
 impl RoleFile {
-    /// Reads the file named by `--config` or SWELL_CONFIG, which must exist, else `folder/ROLE.toml`, if it exists.
+    /// Reads the file named by `--config` or SWELL_CONFIG, which must exist, else
+    /// `folder/ROLE.toml`, if it exists.
     pub fn read(role: &str, globals: &Globals, sources: &RoleSources<'_>) -> Result<Self> {
-        let named = globals.config_file.clone().or_else(|| variable(sources, "SWELL_CONFIG").map(PathBuf::from));
+        let named = globals
+            .config_file
+            .clone()
+            .or_else(|| variable(sources, "SWELL_CONFIG").map(PathBuf::from));
         let is_named = named.is_some();
         let path = named.unwrap_or_else(|| sources.folder.join(format!("{role}.toml")));
         let table = match read_text(&path)? {
@@ -46,13 +51,24 @@ impl RoleFile {
         Ok(Self { path, table })
     }
 
-    /// The command line with this file's values as defaults of `role`'s flags, and the settings that have no flag.
-    pub fn apply(self, mut command: Command, role: &str, sources: &RoleSources<'_>) -> Result<(Command, Tuning)> {
+    /// The command line with this file's values as defaults of `role`'s flags, and the settings
+    /// that have no flag.
+    pub fn apply(
+        self,
+        mut command: Command,
+        role: &str,
+        sources: &RoleSources<'_>,
+    ) -> Result<(Command, Tuning)> {
         let flags = flags(&command, role);
         let tables = flagless_keys(role);
         let beside = ["listen", "service"].into_iter().find(|key| self.table.contains_key(*key));
-        if let Some(key) = beside.filter(|_| role == "gateway" && self.table.contains_key("listener")) {
-            let failure = wrong(&self.path, format!("`{key}` and `[[listener]]` both set where the gateway listens"));
+        if let Some(key) =
+            beside.filter(|_| role == "gateway" && self.table.contains_key("listener"))
+        {
+            let failure = wrong(
+                &self.path,
+                format!("`{key}` and `[[listener]]` both set where the gateway listens"),
+            );
             return Err(failure.hint("remove one of them"));
         }
         let mut tuning = Tuning { file: self.path.clone(), keys: toml::Table::new() };
@@ -62,19 +78,30 @@ impl RoleFile {
                 continue;
             }
             let Some(arg) = flags.iter().find(|arg| name(arg) == key) else {
-                return Err(unknown(&self.path, role, &key, flags.iter().map(name).chain(tables.iter().map(|&t| t.to_owned()))));
+                return Err(unknown(
+                    &self.path,
+                    role,
+                    &key,
+                    flags.iter().map(name).chain(tables.iter().map(|&t| t.to_owned())),
+                ));
             };
-            let values =
-                arguments(arg, &value).map_err(|(detail, hint)| wrong(&self.path, format!("`{key}` {detail}")).hint(hint))?;
+            let values = arguments(arg, &value).map_err(|(detail, hint)| {
+                wrong(&self.path, format!("`{key}` {detail}")).hint(hint)
+            })?;
             check(arg, &values).map_err(|why| {
-                let mut about = format!("`{key}`: {}", arg.get_help().map(ToString::to_string).unwrap_or_default());
+                let mut about = format!(
+                    "`{key}`: {}",
+                    arg.get_help().map(ToString::to_string).unwrap_or_default()
+                );
                 if let [default, ..] = arg.get_default_values() {
                     about += &format!("; such as `{}`", default.to_string_lossy());
                 }
                 wrong(&self.path, format!("`{key}` is {}: {why}", quoted(&values))).hint(about)
             })?;
             // SWELL_TOKEN takes precedence over a token file named here.
-            if values.is_empty() || (key == TOKEN_FILE && variable(sources, "SWELL_TOKEN").is_some()) {
+            if values.is_empty()
+                || (key == TOKEN_FILE && variable(sources, "SWELL_TOKEN").is_some())
+            {
                 continue;
             }
             command = with_default(command, role, arg, values);
@@ -97,10 +124,14 @@ fn variable(sources: &RoleSources<'_>, name: &str) -> Option<String> {
 pub fn flags(command: &Command, role: &str) -> Vec<Arg> {
     let own = command.find_subcommand(role).into_iter().flat_map(Command::get_arguments);
     // A server owns the tokens and sends none.
-    let shared = command.get_arguments().filter(|arg| role != "server" && arg.get_id() == TOKEN_FILE);
+    let shared =
+        command.get_arguments().filter(|arg| role != "server" && arg.get_id() == TOKEN_FILE);
     // An agent that drained at every start would never run anything.
     let own = own.filter(|arg| arg.get_id() != "drain");
-    own.chain(shared).filter(|arg| !arg.is_hide_set() && arg.get_long().is_some()).cloned().collect()
+    own.chain(shared)
+        .filter(|arg| !arg.is_hide_set() && arg.get_long().is_some())
+        .cloned()
+        .collect()
 }
 
 /// The top-level keys of a file of `role` that have no flag. Most of them are tables.
@@ -125,19 +156,26 @@ fn with_default(command: Command, role: &str, arg: &Arg, values: Vec<String>) ->
     if id == TOKEN_FILE {
         return command.mut_arg(id, set);
     }
-    // A command that prepares a server's folder has some of its flags, and must mean the same by them.
+    // A command that prepares a server's folder has some of its flags, and must mean the same by
+    // them.
     let of_server = |leaf: Command| {
-        let is_offline = role == "server" && leaf.get_arguments().any(|arg| arg.get_id() == "peer_listen");
+        let is_offline =
+            role == "server" && leaf.get_arguments().any(|arg| arg.get_id() == "peer_listen");
         if is_offline { leaf.mut_args(set) } else { leaf }
     };
-    command.mut_subcommand(role, |below| below.mut_arg(id, set)).mut_subcommands(|group| group.mut_subcommands(of_server))
+    command
+        .mut_subcommand(role, |below| below.mut_arg(id, set))
+        .mut_subcommands(|group| group.mut_subcommands(of_server))
 }
 
 fn unknown(path: &Path, role: &str, key: &str, names: impl Iterator<Item = String>) -> Failure {
     let names: Vec<String> = names.collect();
     if KEYS.iter().any(|client| client.name == key) {
-        let detail = format!("unknown key `{key}`: it is a setting of the client, and this is the file of `swell {role}`");
-        return wrong(path, detail).hint("move it to /etc/swell/config.toml, or to your own config.toml");
+        let detail = format!(
+            "unknown key `{key}`: it is a setting of the client, and this is the file of `swell {role}`"
+        );
+        return wrong(path, detail)
+            .hint("move it to /etc/swell/config.toml, or to your own config.toml");
     }
     unknown_key(path, key, &names)
 }
@@ -158,9 +196,14 @@ fn form(arg: &Arg) -> Form {
         ArgAction::SetTrue => Form::Switch,
         ArgAction::Append if kind == TypeId::of::<(String, String)>() => Form::Pairs,
         ArgAction::Append => Form::Texts,
-        _ if [TypeId::of::<f64>(), TypeId::of::<u64>(), TypeId::of::<u32>(), TypeId::of::<u16>()]
-            .into_iter()
-            .any(|number| kind == number) =>
+        _ if [
+            TypeId::of::<f64>(),
+            TypeId::of::<u64>(),
+            TypeId::of::<u32>(),
+            TypeId::of::<u16>(),
+        ]
+        .into_iter()
+        .any(|number| kind == number) =>
         {
             Form::Number
         }
@@ -168,7 +211,8 @@ fn form(arg: &Arg) -> Form {
     }
 }
 
-/// The arguments that a value of the file stands for; else what is wrong with it, and what to write.
+/// The arguments that a value of the file stands for; else what is wrong with it, and what to
+/// write.
 fn arguments(arg: &Arg, value: &Value) -> Result<Vec<String>, (String, String)> {
     let key = name(arg);
     let form = form(arg);
@@ -178,12 +222,22 @@ fn arguments(arg: &Arg, value: &Value) -> Result<Vec<String>, (String, String)> 
         (Form::Number, Value::Float(number)) => Some(vec![number.to_string()]),
         (Form::Text | Form::Texts, Value::String(text)) => Some(vec![text.clone()]),
         (Form::Texts | Form::Pairs, Value::Array(items)) if items.is_empty() => {
-            return Err(("is an empty list".to_owned(), "add a value, or remove the line".to_owned()));
+            return Err((
+                "is an empty list".to_owned(),
+                "add a value, or remove the line".to_owned(),
+            ));
         }
-        (Form::Texts | Form::Pairs, Value::Array(items)) => items.iter().map(|item| item.as_str().map(str::to_owned)).collect(),
+        (Form::Texts | Form::Pairs, Value::Array(items)) => {
+            items.iter().map(|item| item.as_str().map(str::to_owned)).collect()
+        }
         (Form::Pairs, Value::Table(pairs)) => {
-            let word = |(name, value): (&String, &Value)| Some(format!("{name}={}", value.as_str()?));
-            if pairs.keys().any(|name| name.contains('=')) { None } else { pairs.iter().map(word).collect() }
+            let word =
+                |(name, value): (&String, &Value)| Some(format!("{name}={}", value.as_str()?));
+            if pairs.keys().any(|name| name.contains('=')) {
+                None
+            } else {
+                pairs.iter().map(word).collect()
+            }
         }
         _ => None,
     };
@@ -226,7 +280,13 @@ fn check(arg: &Arg, values: &[String]) -> Result<(), String> {
     let parsed = Command::new("file").arg(alone).try_get_matches_from(["file"]);
     parsed.map(drop).map_err(|error| match error.source() {
         Some(why) => why.to_string(),
-        None => error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned(),
+        None => error
+            .to_string()
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .trim_start_matches("error: ")
+            .to_owned(),
     })
 }
 

@@ -15,9 +15,12 @@ use swell_model::{
     units::{ByteSize, Millis},
 };
 
-/// The default data folder of a role: below `/var/lib/swell` for root, else below the user's state folder.
+/// The default data folder of a role: below `/var/lib/swell` for root, else below the user's state
+/// folder.
 pub fn default_data_dir(role: &str) -> PathBuf {
-    data_dir(role, nix::unistd::geteuid().is_root(), |name| std::env::var_os(name).map(PathBuf::from))
+    data_dir(role, nix::unistd::geteuid().is_root(), |name| {
+        std::env::var_os(name).map(PathBuf::from)
+    })
 }
 
 fn data_dir(role: &str, is_root: bool, var: impl Fn(&str) -> Option<PathBuf>) -> PathBuf {
@@ -26,7 +29,8 @@ fn data_dir(role: &str, is_root: bool, var: impl Fn(&str) -> Option<PathBuf>) ->
         return PathBuf::from("/var/lib/swell").join(role);
     }
     let absolute = |name| var(name).filter(|path| path.is_absolute());
-    let state = absolute("XDG_STATE_HOME").or_else(|| absolute("HOME").map(|home| home.join(".local/state")));
+    let state = absolute("XDG_STATE_HOME")
+        .or_else(|| absolute("HOME").map(|home| home.join(".local/state")));
     state.unwrap_or_else(|| PathBuf::from("/var/lib")).join("swell").join(role)
 }
 
@@ -67,9 +71,16 @@ pub struct DevArgs {
 /// The Prometheus that gates query
 #[derive(Debug, Clone, Args)]
 pub struct PrometheusArgs {
-    // The URL may hold a password. So help shows no value of it, and it has no parser: clap quotes a value that it refuses.
+    // The URL may hold a password. So help shows no value of it, and it has no parser: clap quotes
+    // a value that it refuses.
     /// Base URL of the Prometheus that gates query, such as http://prometheus:9090
-    #[arg(long, env = "SWELL_PROMETHEUS", hide_env_values = true, hide_default_value = true, value_name = "URL")]
+    #[arg(
+        long,
+        env = "SWELL_PROMETHEUS",
+        hide_env_values = true,
+        hide_default_value = true,
+        value_name = "URL"
+    )]
     pub prometheus: Option<String>,
     /// File with a bearer token for that Prometheus
     #[arg(long, env = "SWELL_PROMETHEUS_TOKEN_FILE", value_name = "FILE")]
@@ -91,13 +102,15 @@ pub struct MemberArgs {
     /// Address that the API listens on
     #[arg(long, default_value = "127.0.0.1:7400", value_name = "ADDR")]
     pub listen: SocketAddr,
-    /// Address at which others reach the API [default: that of --listen; for 0.0.0.0, the host name]
+    /// Address at which others reach the API [default: that of --listen; for 0.0.0.0, the host
+    /// name]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     pub advertise: Option<String>,
     /// Address to listen on for other servers [default: that of --listen, with port 7401]
     #[arg(long, value_name = "ADDR")]
     pub peer_listen: Option<SocketAddr>,
-    /// Address at which other servers reach this one [default: that of --peer-listen; for 0.0.0.0, the host of --advertise]
+    /// Address at which other servers reach this one [default: that of --peer-listen; for 0.0.0.0,
+    /// the host of --advertise]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     pub peer_advertise: Option<String>,
 }
@@ -107,10 +120,12 @@ pub struct MemberArgs {
 pub struct ServerArgs {
     #[command(flatten)]
     pub member: MemberArgs,
-    /// Token of `swell cluster token --role server` with which to join a cluster; ignored once joined
+    /// Token of `swell cluster token --role server` with which to join a cluster; ignored once
+    /// joined
     #[arg(long, env = "SWELL_JOIN", hide_env_values = true, value_name = "TOKEN")]
     pub join: Option<String>,
-    /// PEM file of a certificate for clients that reach the API by a host name [default: one of the cluster's CA]
+    /// PEM file of a certificate for clients that reach the API by a host name [default: one of the
+    /// cluster's CA]
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
     /// PEM file of that certificate's key
@@ -125,7 +140,8 @@ pub struct ServerArgs {
     /// Most space of all caches of builds in the content store; 0 saves none
     #[arg(long, default_value = "20GiB", value_name = "SIZE")]
     pub cache_size: ByteSize,
-    /// Silence of the leader after which another is elected, 500ms to 2s; raise it on all servers for slow disks or links
+    /// Silence of the leader after which another is elected, 500ms to 2s; raise it on all servers
+    /// for slow disks or links
     #[arg(long, default_value = "500ms", value_name = "TIME", value_parser = election_timeout)]
     pub election_timeout: Millis,
     #[command(flatten)]
@@ -136,7 +152,8 @@ pub struct ServerArgs {
     /// Start a runner beside the server, as a child process
     #[arg(long)]
     pub runner: bool,
-    // `requires = "runner"` would not see values of the configuration file, which are defaults to clap: `ServerArgs::check` does.
+    // `requires = "runner"` would not see values of the configuration file, which are defaults to
+    // clap: `ServerArgs::check` does.
     /// Configuration file of that runner [default: /etc/swell/runner.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     pub runner_config: Option<PathBuf>,
@@ -146,14 +163,22 @@ pub struct ServerArgs {
 }
 
 impl ServerArgs {
-    /// Checks settings that depend on each other, wherever each comes from. The error says what to change.
+    /// Checks settings that depend on each other, wherever each comes from. The error says what to
+    /// change.
     pub fn check(&self) -> Result<(), String> {
         if self.tls_cert.is_some() != self.tls_key.is_some() {
-            return Err("--tls-cert and --tls-key go together: name both files, or neither".to_owned());
+            return Err(
+                "--tls-cert and --tls-key go together: name both files, or neither".to_owned()
+            );
         }
-        let given = [("runner-config", self.runner_config.is_some()), ("allow-unisolated", self.allow_unisolated)];
+        let given = [
+            ("runner-config", self.runner_config.is_some()),
+            ("allow-unisolated", self.allow_unisolated),
+        ];
         match given.iter().find(|(_, is_given)| *is_given && !self.runner) {
-            Some((name, _)) => Err(format!("{name} needs --runner: add it (`runner = true` in the file), or remove {name}")),
+            Some((name, _)) => Err(format!(
+                "{name} needs --runner: add it (`runner = true` in the file), or remove {name}"
+            )),
             None => Ok(()),
         }
     }
@@ -174,7 +199,8 @@ pub struct RunnerArgs {
     pub memory: Option<ByteSize>,
     #[command(flatten)]
     pub caps: BuildCapsArgs,
-    /// Program that is called with `grow N` when builds wait for this runner's pool, and with `shrink` when this runner may be stopped
+    /// Program that is called with `grow N` when builds wait for this runner's pool, and with
+    /// `shrink` when this runner may be stopped
     #[arg(long, value_name = "PROGRAM")]
     pub scale_hook: Option<PathBuf>,
     /// Time without a build after which a runner with a scale hook leaves its pool
@@ -233,7 +259,8 @@ pub struct Upstream {
     /// Token from `swell cluster token` to join with; ignored once this machine has joined
     #[arg(long, env = "SWELL_JOIN", hide_env_values = true, value_name = "TOKEN")]
     pub join: Option<String>,
-    /// Address of a server, besides those that the cluster names; repeat it for each [default with --token-file: 127.0.0.1:7400]
+    /// Address of a server, besides those that the cluster names; repeat it for each [default with
+    /// --token-file: 127.0.0.1:7400]
     #[arg(long = "server", env = "SWELL_SERVERS", value_delimiter = ',', value_name = "HOST:PORT", value_parser = host_port)]
     pub servers: Vec<String>,
     /// Name of this machine in the cluster [default: its host name]
@@ -273,13 +300,15 @@ pub struct AgentArgs {
     /// Port on which other agents fetch pieces of artifacts from this one; 0 turns that off
     #[arg(long, default_value = "7402", value_name = "PORT")]
     pub peer_port: u16,
-    /// Most bytes a second that this agent sends to other agents [default: 50MiB, and 1GiB for a cache]
+    /// Most bytes a second that this agent sends to other agents [default: 50MiB, and 1GiB for a
+    /// cache]
     #[arg(long, value_name = "SIZE")]
     pub upload_rate: Option<ByteSize>,
     /// Make this agent a cache for its region, with a store of this size, such as 50GiB
     #[arg(long, value_name = "SIZE")]
     pub cache: Option<ByteSize>,
-    /// Folder for the data of services, with a folder for each pipeline [default: /var/lib/swell/data]
+    /// Folder for the data of services, with a folder for each pipeline [default:
+    /// /var/lib/swell/data]
     #[arg(long, value_name = "DIR")]
     pub service_data: Option<PathBuf>,
     /// Folder in which agents claim user ids; only for `swell dev`
@@ -313,10 +342,12 @@ pub struct GatewayArgs {
     /// File that gets a line of JSON for each request; - for standard output
     #[arg(long, value_name = "FILE")]
     pub access_log: Option<PathBuf>,
-    /// Host name, with or without a path, and its service, such as shop.example.com/api=shop/production/api; repeat it for each
+    /// Host name, with or without a path, and its service, such as
+    /// shop.example.com/api=shop/production/api; repeat it for each
     #[arg(long = "host", value_name = "HOST=SERVICE", value_parser = key_value)]
     pub hosts: Vec<(String, String)>,
-    /// Environment whose services are all served, as SERVICE.PIPELINE.ENVIRONMENT; repeat it for each environment
+    /// Environment whose services are all served, as SERVICE.PIPELINE.ENVIRONMENT; repeat it for
+    /// each environment
     #[arg(long = "env", value_name = "NAME")]
     pub environments: Vec<EnvironmentName>,
     /// Serve every service of every environment in that way
@@ -328,7 +359,8 @@ pub struct GatewayArgs {
     /// Address of the gateway's own /readyz and /metrics, such as 127.0.0.1:7481
     #[arg(long, value_name = "ADDR")]
     pub admin: Option<SocketAddr>,
-    /// Region of the gateway; instances in the same region are preferred, and the region's share of a canary applies
+    /// Region of the gateway; instances in the same region are preferred, and the region's share of
+    /// a canary applies
     #[arg(long, env = "SWELL_REGION", value_name = "NAME")]
     pub region: Option<String>,
     /// Zone of the gateway; instances in the same zone are preferred
@@ -360,6 +392,9 @@ mod tests {
         let var = |name: &str| (name == "HOME").then(|| PathBuf::from("/home/ada"));
         assert_eq!(data_dir("server", true, var), PathBuf::from("/var/lib/swell/server"));
         assert_eq!(data_dir("dev", true, var), PathBuf::from("/home/ada/.local/state/swell/dev"));
-        assert_eq!(data_dir("server", false, var), PathBuf::from("/home/ada/.local/state/swell/server"));
+        assert_eq!(
+            data_dir("server", false, var),
+            PathBuf::from("/home/ada/.local/state/swell/server")
+        );
     }
 }

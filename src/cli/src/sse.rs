@@ -1,5 +1,5 @@
-//! Follows events over server-sent events, and resumes from a cursor after lost connections and server restarts.
-//! Knows nothing of what the events mean.
+//! Follows events over server-sent events, and resumes from a cursor after lost connections and
+//! server restarts. Knows nothing of what the events mean.
 
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ impl Drop for Feed {
 }
 
 impl Feed {
-    /// Follows the events of `subject` (all without one) after the event `after` (without one, from now on).
+    /// Follows the events of `subject` (all without one) after the event `after` (without one, from
+    /// now on).
     pub fn start(client: Client, subject: Option<String>, after: Option<String>) -> Self {
         let (sender, items) = mpsc::channel(ITEMS_MAX);
         let task = tokio::spawn(run(client, subject, after, sender)).abort_handle();
@@ -67,14 +68,23 @@ impl Feed {
     }
 }
 
-async fn run(client: Client, subject: Option<String>, mut after: Option<String>, sender: mpsc::Sender<Item>) {
+async fn run(
+    client: Client,
+    subject: Option<String>,
+    mut after: Option<String>,
+    sender: mpsc::Sender<Item>,
+) {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     let mut lost_at: Option<Instant> = None;
     let mut has_begun = false;
     loop {
         let failure = match connect(&client, subject.as_deref(), after.as_deref()).await {
             Ok(response) => {
-                let item = if lost_at.take().is_some() { Some(Item::Back) } else { (!has_begun).then_some(Item::Begun) };
+                let item = if lost_at.take().is_some() {
+                    Some(Item::Back)
+                } else {
+                    (!has_begun).then_some(Item::Begun)
+                };
                 has_begun = true;
                 if let Some(item) = item
                     && sender.send(item).await.is_err()
@@ -109,7 +119,11 @@ async fn run(client: Client, subject: Option<String>, mut after: Option<String>,
     }
 }
 
-async fn connect(client: &Client, subject: Option<&str>, after: Option<&str>) -> Result<reqwest::Response, Failure> {
+async fn connect(
+    client: &Client,
+    subject: Option<&str>,
+    after: Option<&str>,
+) -> Result<reqwest::Response, Failure> {
     let mut headers = HeaderMap::new();
     headers.insert(ACCEPT, HeaderValue::from_static("text/event-stream"));
     let mut query = Vec::new();
@@ -119,9 +133,18 @@ async fn connect(client: &Client, subject: Option<&str>, after: Option<&str>) ->
 }
 
 /// Reads until the connection ends, and returns why; none if the reader is gone.
-async fn read(mut response: reqwest::Response, after: &mut Option<String>, sender: &mpsc::Sender<Item>) -> Option<Failure> {
-    let lost =
-        |why: &str| Failure::new(Exit::Unreachable, "unreachable", format!("the connection to the server was lost: {why}"));
+async fn read(
+    mut response: reqwest::Response,
+    after: &mut Option<String>,
+    sender: &mpsc::Sender<Item>,
+) -> Option<Failure> {
+    let lost = |why: &str| {
+        Failure::new(
+            Exit::Unreachable,
+            "unreachable",
+            format!("the connection to the server was lost: {why}"),
+        )
+    };
     let mut parser = Parser::default();
     loop {
         let chunk = match tokio::time::timeout(SILENCE_MAX, response.chunk()).await {
@@ -135,8 +158,13 @@ async fn read(mut response: reqwest::Response, after: &mut Option<String>, sende
             if frame.event == "problem" {
                 let problem: Option<Value> = serde_json::from_str(&frame.data).ok();
                 let status = problem.as_ref().and_then(|problem| problem.get("status")?.as_u64());
-                let status = status.and_then(|status| reqwest::StatusCode::from_u16(status as u16).ok()).unwrap_or_default();
-                return Some(problem.map_or_else(|| lost(&frame.data), |problem| super::problem::of_problem(status, problem)));
+                let status = status
+                    .and_then(|status| reqwest::StatusCode::from_u16(status as u16).ok())
+                    .unwrap_or_default();
+                return Some(problem.map_or_else(
+                    || lost(&frame.data),
+                    |problem| super::problem::of_problem(status, problem),
+                ));
             }
             if frame.event == "event"
                 && let Ok(event) = serde_json::from_str(&frame.data)
@@ -160,7 +188,8 @@ struct Frame {
     data: String,
 }
 
-/// Splits a stream of bytes into events, as <https://html.spec.whatwg.org/multipage/server-sent-events.html> has it.
+/// Splits a stream of bytes into events, as
+/// <https://html.spec.whatwg.org/multipage/server-sent-events.html> has it.
 #[derive(Debug, Default)]
 struct Parser {
     rest: Vec<u8>,
@@ -204,12 +233,16 @@ mod tests {
 
     #[test]
     fn parser_finds_events_however_bytes_are_split() {
-        let text =
-            ": hello\nid: 1.0\nevent: cursor\ndata: 1.0\n\nevent: event\r\nid: 2.0\r\ndata: {\"a\":\ndata: 1}\r\n\r\nid: 3";
+        let text = ": hello\nid: 1.0\nevent: cursor\ndata: 1.0\n\nevent: event\r\nid: 2.0\r\ndata: {\"a\":\ndata: 1}\r\n\r\nid: 3";
         for size in 1..text.len() {
             let mut parser = Parser::default();
-            let frames: Vec<Frame> = text.as_bytes().chunks(size).flat_map(|chunk| parser.feed(chunk).unwrap()).collect();
-            let seen: Vec<_> = frames.iter().map(|f| (f.event.as_str(), f.id.as_str(), f.data.as_str())).collect();
+            let frames: Vec<Frame> = text
+                .as_bytes()
+                .chunks(size)
+                .flat_map(|chunk| parser.feed(chunk).unwrap())
+                .collect();
+            let seen: Vec<_> =
+                frames.iter().map(|f| (f.event.as_str(), f.id.as_str(), f.data.as_str())).collect();
             assert_eq!(seen, [("cursor", "1.0", "1.0"), ("event", "2.0", "{\"a\":\n1}")]);
         }
     }

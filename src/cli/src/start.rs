@@ -7,9 +7,11 @@ use clap::{CommandFactory as _, FromArgMatches as _, error::ErrorKind};
 use super::{
     args::{Cli, Command},
     commands::{
-        act, artifact, audit, backup, build, changes, cluster, completion, config, deploy, diff, doctor, env, events, fleet,
-        forge, git_credential, history, image, init, login, logs, pipeline, plan, preview, reconfigure, repo, restart, rollback,
-        runner, schema, secret, status, test_results, token, trigger, ui, undeploy, upgrade, validate, version, whoami, why,
+        act, artifact, audit, backup, build, changes, cluster, completion, config, deploy, diff,
+        doctor, env, events, fleet, forge, git_credential, history, image, init, login, logs,
+        pipeline, plan, preview, reconfigure, repo, restart, rollback, runner, schema, secret,
+        status, test_results, token, trigger, ui, undeploy, upgrade, validate, version, whoami,
+        why,
     },
     context::{Context, Hooks},
     failure::{Exit, Failure, Result},
@@ -21,18 +23,28 @@ use super::{
     suggest::suggest,
 };
 
-/// Parses the command line, and a role's configuration file. Errors, `--help` and `--version` are printed here; the returned error
-/// is the exit code.
+/// Parses the command line, and a role's configuration file. Errors, `--help` and `--version` are
+/// printed here; the returned error is the exit code.
 pub fn parse(arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, Exit> {
     let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
-    let wants_json = arguments.iter().take_while(|argument| *argument != "--").any(|argument| argument == "--json");
+    let wants_json = arguments
+        .iter()
+        .take_while(|argument| *argument != "--")
+        .any(|argument| argument == "--json");
     let var = |name: &str| std::env::var(name).ok();
     let folder = Path::new(role_file::FOLDER);
-    let error = match parse_with(|| help::grouped(Cli::command()), &arguments, &RoleSources { var: &var, folder }) {
+    let error = match parse_with(
+        || help::grouped(Cli::command()),
+        &arguments,
+        &RoleSources { var: &var, folder },
+    ) {
         Ok(cli) => return Ok(cli),
         Err(ParseError::CommandLine(error)) => error,
         Err(ParseError::File(failure)) => {
-            return Err(exit_of(&Output::of_process(wants_json, false, Default::default()), Err(failure)));
+            return Err(exit_of(
+                &Output::of_process(wants_json, false, Default::default()),
+                Err(failure),
+            ));
         }
     };
     let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
@@ -69,17 +81,21 @@ impl From<Failure> for ParseError {
     }
 }
 
-/// Parses the command line once to learn the role and its file, and again with the file's values as defaults.
+/// Parses the command line once to learn the role and its file, and again with the file's values as
+/// defaults.
 pub(super) fn parse_with(
     command: impl Fn() -> clap::Command,
     arguments: &[OsString],
     sources: &RoleSources<'_>,
 ) -> Result<Cli, ParseError> {
-    let parse = |command: clap::Command| Cli::from_arg_matches(&command.try_get_matches_from(arguments)?);
+    let parse =
+        |command: clap::Command| Cli::from_arg_matches(&command.try_get_matches_from(arguments)?);
     let cli = parse(command())?;
     let role = match &cli.command {
         Command::Server(_)
-        | Command::Cluster(cluster::ClusterCommand::Init(_) | cluster::ClusterCommand::Recover(_))
+        | Command::Cluster(
+            cluster::ClusterCommand::Init(_) | cluster::ClusterCommand::Recover(_),
+        )
         | Command::Backup(backup::BackupCommand::Restore { .. }) => "server",
         Command::Runner(RunnerArgs { command: None, .. }) => "runner",
         Command::Agent(_) => "agent",
@@ -116,7 +132,8 @@ pub async fn run(globals: &Globals, command: Command, hooks: Hooks) -> Exit {
     exit_of(&context.output, result)
 }
 
-/// The exit code of a command. Prints its error on standard error, or with `--json` as an object on standard output.
+/// The exit code of a command. Prints its error on standard error, or with `--json` as an object on
+/// standard output.
 pub(super) fn exit_of(output: &Output, result: Result<Exit>) -> Exit {
     match result {
         Ok(exit) => exit,
@@ -156,10 +173,18 @@ fn is_stream(command: &Command) -> bool {
 
 async fn execute(context: &Context, command: Command) -> Result<Exit> {
     match command {
-        Command::Runner(RunnerArgs { command: Some(command), .. }) => runner::run(context, command).await,
-        Command::Dev(_) | Command::Server(_) | Command::Runner(_) | Command::Agent(_) | Command::Gateway(_) => {
-            Err(Failure::new(Exit::Failed, "role", "a role was passed to the client; this is a bug in swell"))
+        Command::Runner(RunnerArgs { command: Some(command), .. }) => {
+            runner::run(context, command).await
         }
+        Command::Dev(_)
+        | Command::Server(_)
+        | Command::Runner(_)
+        | Command::Agent(_)
+        | Command::Gateway(_) => Err(Failure::new(
+            Exit::Failed,
+            "role",
+            "a role was passed to the client; this is a bug in swell",
+        )),
         Command::Init(args) => init::run(context, args),
         Command::Validate(args) => validate::run(context, args),
         Command::Schema => schema::run(context),

@@ -1,4 +1,5 @@
-//! Shares of traffic and the figures of releases as text, for every command that shows them. The server judges; this only words it. Pure.
+//! Shares of traffic and the figures of releases as text, for every command that shows them. The
+//! server judges; this only words it. Pure.
 
 use crate::{human, output::table};
 use swell_api::{
@@ -23,7 +24,10 @@ fn error_share(errors: u64, requests: u64) -> String {
 }
 
 fn latency(millis: Option<f64>) -> String {
-    millis.map_or_else(|| "-".to_owned(), |millis| format!("{} ms", if millis < 10.0 { millis } else { millis.round() }))
+    millis.map_or_else(
+        || "-".to_owned(),
+        |millis| format!("{} ms", if millis < 10.0 { millis } else { millis.round() }),
+    )
 }
 
 /// Whether the rollout of `split` is running.
@@ -36,8 +40,13 @@ pub fn sentence(split: &SplitView) -> String {
     if split.phase == SplitState::Withdrawn {
         return format!("all traffic is back on {}", split.old_release);
     }
-    let regions: Vec<String> = split.regions.iter().map(|(region, percent)| format!("{region} {}", share(*percent))).collect();
-    let regions = if regions.len() > 1 { format!(" ({})", regions.join(", ")) } else { String::new() };
+    let regions: Vec<String> = split
+        .regions
+        .iter()
+        .map(|(region, percent)| format!("{region} {}", share(*percent)))
+        .collect();
+    let regions =
+        if regions.len() > 1 { format!(" ({})", regions.join(", ")) } else { String::new() };
     format!("{} has {} of the traffic{regions}", split.new_release, share(split.share))
 }
 
@@ -54,12 +63,14 @@ pub fn split(rollout: &RolloutView) -> Option<&SplitView> {
 
 /// Whether the figures of `rollout` change without an event.
 pub fn is_baking(rollout: &RolloutView) -> bool {
-    split(rollout).is_some_and(is_on_trial) && rollout.gate.as_ref().is_some_and(|at| at.gate == GateKind::Bake)
+    split(rollout).is_some_and(is_on_trial)
+        && rollout.gate.as_ref().is_some_and(|at| at.gate == GateKind::Bake)
 }
 
 /// Where the traffic is by the doing of `rollout`. None if it has moved none.
 pub fn position(rollout: &RolloutView) -> Option<String> {
-    let returned = rollout.traffic_returned.then(|| format!("all traffic is back on {}", rollout.release));
+    let returned =
+        rollout.traffic_returned.then(|| format!("all traffic is back on {}", rollout.release));
     returned.or_else(|| split(rollout).map(sentence))
 }
 
@@ -71,12 +82,14 @@ pub fn arms(rollout: &RolloutView) -> Option<[&ArmView; 2]> {
 
 /// `shop@5: 23 requests, 11 failed (48%), p99 180 ms`
 pub fn arm(ArmView { release, requests, errors, p99_ms, .. }: &ArmView) -> String {
-    let share = if *errors > 0 { format!(" ({})", error_share(*errors, *requests)) } else { String::new() };
+    let share =
+        if *errors > 0 { format!(" ({})", error_share(*errors, *requests)) } else { String::new() };
     let p99 = p99_ms.map(|_| format!(", p99 {}", latency(*p99_ms))).unwrap_or_default();
     format!("{release}: {}, {errors} failed{share}{p99}", human::count(*requests, "request"))
 }
 
-/// The share and the figures of both releases in one line. None until the present bake has had a request.
+/// The share and the figures of both releases in one line. None until the present bake has had a
+/// request.
 pub fn figures(rollout: &RolloutView) -> Option<String> {
     let [new, old] = arms(rollout).filter(|[new, old]| new.requests + old.requests > 0)?;
     Some(format!("at {} of the traffic, {}; {}", share(split(rollout)?.share), arm(new), arm(old)))
@@ -86,9 +99,16 @@ pub fn figures(rollout: &RolloutView) -> Option<String> {
 pub fn comparison(arms: [&ArmView; 2]) -> String {
     let row = |arm: &ArmView| {
         let failed = format!("{} ({})", arm.errors, error_share(arm.errors, arm.requests));
-        [arm.release.clone(), arm.requests.to_string(), failed, latency(arm.p50_ms), latency(arm.p99_ms)]
+        [
+            arm.release.clone(),
+            arm.requests.to_string(),
+            failed,
+            latency(arm.p50_ms),
+            latency(arm.p99_ms),
+        ]
     };
-    let rows = table(["RELEASE", "REQUESTS", "FAILED", "MEDIAN", "P99"], arms.into_iter().map(row), "");
+    let rows =
+        table(["RELEASE", "REQUESTS", "FAILED", "MEDIAN", "P99"], arms.into_iter().map(row), "");
     rows.lines().flat_map(|line| ["  ", line, "\n"]).collect()
 }
 
@@ -103,6 +123,7 @@ pub fn columns(deployment: &DeploymentView) -> [String; 2] {
 /// `471 requests in the last minute, 52% failed, p99 180 ms`. None without requests.
 pub fn recent(deployment: &DeploymentView) -> Option<String> {
     let recent = deployment.traffic.as_ref()?;
-    let (count, failed) = (human::count(recent.requests, "request"), error_share(recent.errors, recent.requests));
+    let (count, failed) =
+        (human::count(recent.requests, "request"), error_share(recent.errors, recent.requests));
     Some(format!("{count} in the last minute, {failed} failed, p99 {}", latency(recent.p99_ms)))
 }

@@ -1,5 +1,6 @@
-//! Reads the API's answers into the types of `swell_api`, from which text is made. `--json` never prints those types: it prints the
-//! server's answer, or an object that the command makes of answers.
+//! Reads the API's answers into the types of `swell_api`, from which text is made. `--json` never
+//! prints those types: it prints the server's answer, or an object that the command makes of
+//! answers.
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -9,8 +10,12 @@ use super::failure::{Exit, Failure, Result};
 /// Parses an answer of the server. A missing field or an unknown state is an error.
 pub fn read<T: DeserializeOwned>(value: &Value) -> Result<T> {
     T::deserialize(value).map_err(|error| {
-        Failure::new(Exit::Failed, "not_understood", format!("failed to parse the server's answer: {error}"))
-            .hint("compare the versions of client and server: `swell version`, `swell cluster status`")
+        Failure::new(
+            Exit::Failed,
+            "not_understood",
+            format!("failed to parse the server's answer: {error}"),
+        )
+        .hint("compare the versions of client and server: `swell version`, `swell cluster status`")
     })
 }
 
@@ -21,5 +26,10 @@ pub fn read_all<T: DeserializeOwned>(values: &[Value]) -> Result<Vec<T>> {
 
 /// The name that the API gives to a variant of an enum without fields, such as `blue-green`.
 pub fn name(variant: impl Serialize) -> String {
-    serde_json::to_value(variant).ok().as_ref().and_then(Value::as_str).unwrap_or_default().to_owned()
+    serde_json::to_value(variant)
+        .ok()
+        .as_ref()
+        .and_then(Value::as_str)
+        .unwrap_or_default()
+        .to_owned()
 }

@@ -1,4 +1,5 @@
-//! Answers the requests of neighbors, and in a cache those of its region. Knows nothing of connections.
+//! Answers the requests of neighbors, and in a cache those of its region. Knows nothing of
+//! connections.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -31,10 +32,12 @@ use swell_model::{
 };
 use swell_system::error_chain::chain;
 
-/// Uploads are paced in chunks of this size. A shorter one costs as much, so that tiny requests cannot flood.
+/// Uploads are paced in chunks of this size. A shorter one costs as much, so that tiny requests
+/// cannot flood.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Uploads that one key may have running or waiting. Fewer than [`UPLOADS_MAX`], so that a slow neighbor cannot take them all.
+/// Uploads that one key may have running or waiting. Fewer than [`UPLOADS_MAX`], so that a slow
+/// neighbor cannot take them all.
 const NEIGHBOR_UPLOADS_MAX: usize = UPLOADS_MAX - 1;
 
 /// The same for a cache, whose readers fetch several artifacts at once.
@@ -74,7 +77,9 @@ impl Uploads {
 
     async fn begin(&self, key: Digest) -> Result<(Place<Digest>, OwnedSemaphorePermit), Refusal> {
         let place = self.each_key.take(key).ok_or(Refusal::Busy)?;
-        let slot = timeout(Duration::from_millis(UPLOAD_WAIT_MS), Arc::clone(&self.slots).acquire_owned()).await;
+        let slot =
+            timeout(Duration::from_millis(UPLOAD_WAIT_MS), Arc::clone(&self.slots).acquire_owned())
+                .await;
         Ok((place, slot.ok().and_then(Result::ok).ok_or(Refusal::Busy)?))
     }
 }
@@ -113,9 +118,13 @@ impl Answers {
         };
         sleep(REFUSAL_PAUSE).await;
         let (status, header) = match refusal {
-            Refusal::Forbidden => (StatusCode::FORBIDDEN, Some((CONNECTION, HeaderValue::from_static("close")))),
+            Refusal::Forbidden => {
+                (StatusCode::FORBIDDEN, Some((CONNECTION, HeaderValue::from_static("close"))))
+            }
             Refusal::Missing => (StatusCode::NOT_FOUND, None),
-            Refusal::Busy => (StatusCode::SERVICE_UNAVAILABLE, Some((RETRY_AFTER, HeaderValue::from(1)))),
+            Refusal::Busy => {
+                (StatusCode::SERVICE_UNAVAILABLE, Some((RETRY_AFTER, HeaderValue::from(1))))
+            }
             Refusal::Failed => (StatusCode::BAD_GATEWAY, None),
         };
         let mut answer = Response::new(Empty::new().boxed_unsync());
@@ -124,7 +133,12 @@ impl Answers {
         answer
     }
 
-    async fn for_neighbor(self: &Arc<Self>, key: Digest, digest: Digest, wanted: Wanted) -> Result<PeerResponse, Refusal> {
+    async fn for_neighbor(
+        self: &Arc<Self>,
+        key: Digest,
+        digest: Digest,
+        wanted: Wanted,
+    ) -> Result<PeerResponse, Refusal> {
         if !self.state.present_plan().permits(key, digest) {
             return Err(Refusal::Forbidden);
         }
@@ -132,13 +146,17 @@ impl Answers {
         let archive = download.archive.borrow().clone().ok_or(Refusal::Missing)?;
         let piece = match wanted {
             Wanted::Announcements => return Ok(self.announcements(key, &archive)),
-            Wanted::Piece(piece) if !archive.pieces.borrow().contains(piece) => return Err(Refusal::Missing),
+            Wanted::Piece(piece) if !archive.pieces.borrow().contains(piece) => {
+                return Err(Refusal::Missing);
+            }
             Wanted::Piece(piece) => Some(piece),
             Wanted::Manifest => None,
         };
         let places = self.to_neighbors.begin(key).await?;
         let bytes = match piece {
-            Some(piece) => archive.blocking(move |archive| Ok(archive.read(piece))).await.ok().flatten(),
+            Some(piece) => {
+                archive.blocking(move |archive| Ok(archive.read(piece))).await.ok().flatten()
+            }
             None => archive.manifest(),
         };
         Ok(self.upload(bytes.ok_or(Refusal::Missing)?, places))
@@ -151,15 +169,21 @@ impl Answers {
         wanted: Wanted,
         request: &Parts,
     ) -> Result<PeerResponse, Refusal> {
-        let name = request.headers.get(TARGET_HEADER).and_then(|name| name.to_str().ok()?.parse().ok());
-        let (Some(cache), Some(name)) = (self.cache.clone(), name) else { return Err(Refusal::Forbidden) };
+        let name =
+            request.headers.get(TARGET_HEADER).and_then(|name| name.to_str().ok()?.parse().ok());
+        let (Some(cache), Some(name)) = (self.cache.clone(), name) else {
+            return Err(Refusal::Forbidden);
+        };
         let (reader, is_early) = (Reader { name, key }, is_early(&request.headers));
-        // Also when the servers cannot say: a stranger must not keep a connection on which it makes the cache ask them.
+        // Also when the servers cannot say: a stranger must not keep a connection on which it makes
+        // the cache ask them.
         if !cache.permits(&reader, digest).await.unwrap_or(false) {
             return Err(Refusal::Forbidden);
         }
-        let places = (self.lanes.enter(is_early).ok_or(Refusal::Busy)?, self.to_readers.begin(key).await?);
-        // A task of its own, so that a piece is not pulled twice when the reader that asked first hangs up.
+        let places =
+            (self.lanes.enter(is_early).ok_or(Refusal::Busy)?, self.to_readers.begin(key).await?);
+        // A task of its own, so that a piece is not pulled twice when the reader that asked first
+        // hangs up.
         let read = tokio::spawn(async move {
             let cached = cache.get(&reader, digest).await?.ok_or(Refusal::Failed)?;
             let bytes = match wanted {
@@ -173,7 +197,8 @@ impl Answers {
         Ok(self.upload(bytes, places))
     }
 
-    /// Sends `bytes` at the permitted rate. `places` are free again when that ends, and after [`PIECE_WITHIN`] at the latest.
+    /// Sends `bytes` at the permitted rate. `places` are free again when that ends, and after
+    /// [`PIECE_WITHIN`] at the latest.
     fn upload(self: &Arc<Self>, bytes: Bytes, places: impl Send + 'static) -> PeerResponse {
         let (answers, length) = (Arc::clone(self), bytes.len());
         let mut answer = streamed(|body| async move {
@@ -181,7 +206,8 @@ impl Answers {
                 for chunk in bytes.chunks(CHUNK_BYTES) {
                     let place = body.reserve().await.ok()?;
                     answers.pacer.pay(CHUNK_BYTES).await;
-                    // A copy, so that a connection that is stuck does not keep the whole piece in memory.
+                    // A copy, so that a connection that is stuck does not keep the whole piece in
+                    // memory.
                     place.send(Bytes::copy_from_slice(chunk));
                 }
                 Some(())
@@ -193,9 +219,11 @@ impl Answers {
         answer
     }
 
-    /// Sends the bitmap of `archive` whenever it changes, until the archive is gone or the neighbor loses its permission.
+    /// Sends the bitmap of `archive` whenever it changes, until the archive is gone or the neighbor
+    /// loses its permission.
     fn announcements(&self, key: Digest, archive: &Archive) -> PeerResponse {
-        let (digest, mut pieces, mut plans) = (archive.artifact.digest, archive.pieces.subscribe(), self.state.plan.subscribe());
+        let (digest, mut pieces, mut plans) =
+            (archive.artifact.digest, archive.pieces.subscribe(), self.state.plan.subscribe());
         streamed(|body| async move {
             let announce = async {
                 loop {
@@ -240,9 +268,13 @@ fn route(request: &Parts) -> Option<(&str, Digest, Wanted)> {
 }
 
 /// An answer whose body a task of its own writes.
-fn streamed<F: Future<Output = ()> + Send + 'static>(write: impl FnOnce(mpsc::Sender<Bytes>) -> F) -> PeerResponse {
+fn streamed<F: Future<Output = ()> + Send + 'static>(
+    write: impl FnOnce(mpsc::Sender<Bytes>) -> F,
+) -> PeerResponse {
     let (sender, mut chunks) = mpsc::channel(1);
     tokio::spawn(write(sender));
-    let frames = stream::poll_fn(move |context| chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk)))));
+    let frames = stream::poll_fn(move |context| {
+        chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
+    });
     Response::new(StreamBody::new(frames).boxed_unsync())
 }

@@ -1,5 +1,6 @@
-//! The pieces of one artifact on the disk, in the files `HEX` and `HEX.manifest`. Every piece is checked when it is written, when it is
-//! read, and when the files are opened again, so nothing needs to be synced. Knows nothing of where pieces come from.
+//! The pieces of one artifact on the disk, in the files `HEX` and `HEX.manifest`. Every piece is
+//! checked when it is written, when it is read, and when the files are opened again, so nothing
+//! needs to be synced. Knows nothing of where pieces come from.
 
 use std::{
     collections::BTreeSet,
@@ -50,12 +51,19 @@ impl Folder {
         entries.filter_map(|entry| entry.path().file_stem()?.to_str()?.parse().ok()).collect()
     }
 
-    /// Removes the files of an artifact. Their space is free at once, also while an upload still has them open.
+    /// Removes the files of an artifact. Their space is free at once, also while an upload still
+    /// has them open.
     pub fn remove(&self, digest: Digest) {
         let archive = self.file_of(digest);
         for path in [archive.with_extension("manifest"), archive] {
-            let removed = OpenOptions::new().write(true).truncate(true).open(&path).and_then(|_| fs::remove_file(&path));
-            if let Some(error) = removed.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+            let removed = OpenOptions::new()
+                .write(true)
+                .truncate(true)
+                .open(&path)
+                .and_then(|_| fs::remove_file(&path));
+            if let Some(error) =
+                removed.err().filter(|error| error.kind() != io::ErrorKind::NotFound)
+            {
                 tracing::warn!(path = %path.display(), %error, "failed to remove an archive");
             }
         }
@@ -63,23 +71,44 @@ impl Folder {
 
     /// Fails unless `needed` bytes fit, with the reserve left over. Creates the folder.
     pub fn check_space(&self, needed: u64) -> Result<(), FetchError> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.path).map_err(failed("create", &self.path))?;
-        let space = disk_space::of(&self.path).map_err(failed("measure the disk of", &self.path))?;
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.path)
+            .map_err(failed("create", &self.path))?;
+        let space =
+            disk_space::of(&self.path).map_err(failed("measure the disk of", &self.path))?;
         let available = space.available.min(space.free.saturating_sub(self.reserve.0));
         if needed <= available {
             return Ok(());
         }
-        Err(FetchError::NoSpace { folder: self.path.clone(), needed: ByteSize(needed), available: ByteSize(available), space })
+        Err(FetchError::NoSpace {
+            folder: self.path.clone(),
+            needed: ByteSize(needed),
+            available: ByteSize(available),
+            space,
+        })
     }
 
-    /// Opens the archive's file. A new one takes all its space at once, and only if `spare` more bytes would fit beside it.
-    pub fn allocate(&self, ArtifactRef { digest, size, .. }: ArtifactRef, spare: u64) -> Result<File, FetchError> {
+    /// Opens the archive's file. A new one takes all its space at once, and only if `spare` more
+    /// bytes would fit beside it.
+    pub fn allocate(
+        &self,
+        ArtifactRef { digest, size, .. }: ArtifactRef,
+        spare: u64,
+    ) -> Result<File, FetchError> {
         let path = self.file_of(digest);
         let is_new = !fs::metadata(&path).is_ok_and(|found| found.len() == size.0);
         if is_new {
             self.check_space(size.0.saturating_add(spare))?;
         }
-        let opened = OpenOptions::new().read(true).write(true).create(true).truncate(is_new).mode(0o600).open(&path);
+        let opened = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(is_new)
+            .mode(0o600)
+            .open(&path);
         let file = opened.map_err(failed("open", &path))?;
         let allocated = match fallocate(&file, FallocateFlags::empty(), 0, size.0 as i64) {
             Err(Errno::EOPNOTSUPP) => file.set_len(size.0),
@@ -101,10 +130,12 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    /// Takes over `file`, from [`Folder::allocate`], with the pieces that an earlier process left in it. Blocking.
+    /// Takes over `file`, from [`Folder::allocate`], with the pieces that an earlier process left
+    /// in it. Blocking.
     pub fn open(folder: &Folder, artifact: ArtifactRef, file: File) -> Self {
         let count = piece_ranges(artifact.size.0, piece_length(artifact.size.0)).len() as u32;
-        let (path, pieces) = (folder.file_of(artifact.digest), watch::Sender::new(PieceSet::empty(count)));
+        let (path, pieces) =
+            (folder.file_of(artifact.digest), watch::Sender::new(PieceSet::empty(count)));
         let archive = Self { artifact, path, pieces, file, manifest: OnceLock::new() };
         let saved = fs::read(archive.path.with_extension("manifest")).unwrap_or_default();
         if let Ok(Some(manifest)) = archive.parse(&saved) {
@@ -119,7 +150,8 @@ impl Archive {
         self.manifest.get().map(|(_, bytes)| bytes.clone())
     }
 
-    /// Keeps the manifest. Returns false if `bytes` are not the one that the release names. Blocking.
+    /// Keeps the manifest. Returns false if `bytes` are not the one that the release names.
+    /// Blocking.
     pub fn set_manifest(&self, bytes: Bytes) -> Result<bool, FetchError> {
         let Some(manifest) = self.parse(&bytes)? else { return Ok(false) };
         if self.manifest.set((manifest, bytes.clone())).is_ok() {
@@ -147,24 +179,31 @@ impl Archive {
     }
 
     fn matches(&self, piece: u32, bytes: &[u8]) -> bool {
-        self.manifest.get().is_some_and(|(manifest, _)| manifest.verify_piece(piece as usize, bytes).is_ok())
+        self.manifest
+            .get()
+            .is_some_and(|(manifest, _)| manifest.verify_piece(piece as usize, bytes).is_ok())
     }
 
-    /// Stores a piece. Returns false, and writes nothing, if the bytes do not match the manifest. Blocking.
+    /// Stores a piece. Returns false, and writes nothing, if the bytes do not match the manifest.
+    /// Blocking.
     pub fn write(&self, piece: u32, bytes: &[u8]) -> Result<bool, FetchError> {
         if !self.matches(piece, bytes) {
             return Ok(false);
         }
-        self.file.write_all_at(bytes, self.range(piece).start).map_err(failed("write", &self.path))?;
+        self.file
+            .write_all_at(bytes, self.range(piece).start)
+            .map_err(failed("write", &self.path))?;
         self.pieces.send_modify(|pieces| pieces.insert(piece));
         Ok(true)
     }
 
-    /// Reads a piece. One that is missing or damaged gives `None`, and counts as missing from then on. Blocking.
+    /// Reads a piece. One that is missing or damaged gives `None`, and counts as missing from then
+    /// on. Blocking.
     pub fn read(&self, piece: u32) -> Option<Bytes> {
         let range = self.range(piece);
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        let is_right = self.file.read_exact_at(&mut bytes, range.start).is_ok() && self.matches(piece, &bytes);
+        let is_right =
+            self.file.read_exact_at(&mut bytes, range.start).is_ok() && self.matches(piece, &bytes);
         self.pieces.send_if_modified(|pieces| {
             let was_right = pieces.contains(piece);
             if is_right {
@@ -183,13 +222,19 @@ impl Archive {
         (0..count).filter(|piece| self.read(*piece).is_none()).count() == 0
     }
 
-    /// Checks the digest of the whole. Returns `None` if pieces were damaged on the disk, which then count as missing. Blocking.
+    /// Checks the digest of the whole. Returns `None` if pieces were damaged on the disk, which
+    /// then count as missing. Blocking.
     pub fn check_whole(&self) -> Result<Option<Manifest>, FetchError> {
-        let hashed = File::open(&self.path).and_then(|file| hash::of(file.take(self.artifact.size.0)));
+        let hashed =
+            File::open(&self.path).and_then(|file| hash::of(file.take(self.artifact.size.0)));
         if hashed.map_err(failed("read", &self.path))?.0 == self.artifact.digest {
             return Ok(self.manifest.get().map(|(manifest, _)| manifest.clone()));
         }
-        if self.check_pieces() { Err(FetchError::WrongManifest(self.artifact.digest)) } else { Ok(None) }
+        if self.check_pieces() {
+            Err(FetchError::WrongManifest(self.artifact.digest))
+        } else {
+            Ok(None)
+        }
     }
 
     /// Runs `work` on a thread that may block.

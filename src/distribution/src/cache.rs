@@ -1,5 +1,5 @@
-//! The store of a regional cache. It pulls each piece from the servers when the first target asks for it, and it asks the servers who may
-//! have what. Knows nothing of the peer port.
+//! The store of a regional cache. It pulls each piece from the servers when the first target asks
+//! for it, and it asks the servers who may have what. Knows nothing of the peer port.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -25,13 +25,15 @@ use swell_model::{
     units::ByteSize,
 };
 
-/// Time for which a server's permission is believed. A revoked agent gets pieces for at most this long after its session has ended.
+/// Time for which a server's permission is believed. A revoked agent gets pieces for at most this
+/// long after its session has ended.
 const PERMITTED_FOR: Duration = Duration::from_secs(2);
 
 /// Questions for permission that are open at the servers at once.
 const ASKING_MAX: usize = 32;
 
-/// An artifact that nobody has asked for since this agent started counts as idle for at least this long.
+/// An artifact that nobody has asked for since this agent started counts as idle for at least this
+/// long.
 const UNUSED_FOR: Duration = Duration::from_secs(86_400);
 
 /// The most artifacts of a store. Each keeps a file open.
@@ -65,14 +67,26 @@ pub(crate) struct Cache {
 impl Cache {
     /// Takes over the artifacts that are on the disk. Blocking.
     pub fn open(state: Arc<State>, capacity: ByteSize) -> Self {
-        let folder = Folder { path: state.options.data_dir.join("cache"), reserve: state.options.reserve };
+        let folder =
+            Folder { path: state.options.data_dir.join("cache"), reserve: state.options.reserve };
         let entry = |digest| {
             let found = fs::metadata(folder.file_of(digest)).ok()?;
-            Some((digest, Entry { size: found.len(), used: None, written_at: found.modified().ok()? }))
+            Some((
+                digest,
+                Entry { size: found.len(), used: None, written_at: found.modified().ok()? },
+            ))
         };
         let entries = Mutex::new(folder.list().into_iter().filter_map(entry).collect());
         let (adding, permitted) = Default::default();
-        Self { state, folder, capacity, entries, adding, permitted, asking: Semaphore::new(ASKING_MAX) }
+        Self {
+            state,
+            folder,
+            capacity,
+            entries,
+            adding,
+            permitted,
+            asking: Semaphore::new(ASKING_MAX),
+        }
     }
 
     /// Whether the servers let `reader` have the artifact.
@@ -83,7 +97,8 @@ impl Cache {
         }
         let (_turn, upstream) = (self.asking.acquire().await, &self.state.upstream);
         let servers = upstream.servers(Some(reader)).collect();
-        let is_permitted = upstream.ask(servers, |server| async move { server.permits(digest).await }).await?;
+        let is_permitted =
+            upstream.ask(servers, |server| async move { server.permits(digest).await }).await?;
         if is_permitted {
             let mut permitted = lock(&self.permitted);
             // Only when the map would grow, so that the cost for each entry is constant.
@@ -96,25 +111,42 @@ impl Cache {
     }
 
     /// The artifact `digest`, with its manifest. None if the store has no space for it.
-    pub async fn get(self: &Arc<Self>, reader: &Reader, digest: Digest) -> Result<Option<Arc<Cached>>, FetchError> {
+    pub async fn get(
+        self: &Arc<Self>,
+        reader: &Reader,
+        digest: Digest,
+    ) -> Result<Option<Arc<Cached>>, FetchError> {
         if let Some(cached) = self.use_entry(digest) {
             return Ok(Some(cached));
         }
         let (upstream, cache) = (&self.state.upstream, Arc::clone(self));
         let servers = upstream.servers(Some(reader)).collect();
-        let manifest = upstream.ask(servers, |server| async move { server.manifest(digest, false).await }).await?;
+        let manifest = upstream
+            .ask(servers, |server| async move { server.manifest(digest, false).await })
+            .await?;
         blocking(move || cache.add(digest, manifest)).await
     }
 
-    /// Reads a piece, after pulling it if it is missing or damaged. However many targets ask, the servers send it once.
-    pub async fn piece(&self, cached: &Cached, reader: &Reader, piece: u32, is_early: bool) -> Result<Option<Bytes>, FetchError> {
+    /// Reads a piece, after pulling it if it is missing or damaged. However many targets ask, the
+    /// servers send it once.
+    pub async fn piece(
+        &self,
+        cached: &Cached,
+        reader: &Reader,
+        piece: u32,
+        is_early: bool,
+    ) -> Result<Option<Bytes>, FetchError> {
         let Some(pulling) = cached.pulling.get(piece as usize) else { return Ok(None) };
         let (archive, upstream) = (&cached.archive, &self.state.upstream);
         for _ in 0..2 {
             let pulling = pulling.lock().await;
             if !archive.pieces.borrow().contains(piece) {
                 let servers = upstream.servers(Some(reader)).collect();
-                upstream.ask(servers, |server| async move { server.copy_piece(archive, piece, is_early).await }).await?;
+                upstream
+                    .ask(servers, |server| async move {
+                        server.copy_piece(archive, piece, is_early).await
+                    })
+                    .await?;
             }
             drop(pulling);
             if let Some(bytes) = archive.blocking(move |archive| Ok(archive.read(piece))).await? {
@@ -138,8 +170,12 @@ impl Cache {
             return Ok(Some(cached));
         }
         let Manifest { size, unpacked_size, .. } = Manifest::from_bytes(&manifest)?;
-        let artifact =
-            ArtifactRef { digest, manifest: Digest::of(&manifest), size: ByteSize(size), unpacked_size: ByteSize(unpacked_size) };
+        let artifact = ArtifactRef {
+            digest,
+            manifest: Digest::of(&manifest),
+            size: ByteSize(size),
+            unpacked_size: ByteSize(unpacked_size),
+        };
         let is_new = !lock(&self.entries).contains_key(&digest);
         while is_new && !self.has_space(size) {
             if size > self.capacity.0 || !self.remove_oldest() {
@@ -147,19 +183,23 @@ impl Cache {
                 return Ok(None);
             }
         }
-        let archive = Arc::new(Archive::open(&self.folder, artifact, self.folder.allocate(artifact, 0)?));
-        lock(&self.entries).insert(digest, Entry { size, used: None, written_at: SystemTime::now() });
+        let archive =
+            Arc::new(Archive::open(&self.folder, artifact, self.folder.allocate(artifact, 0)?));
+        lock(&self.entries)
+            .insert(digest, Entry { size, used: None, written_at: SystemTime::now() });
         archive.set_manifest(manifest)?;
         let pulling = (0..archive.pieces.borrow().total()).map(|_| Default::default()).collect();
         let cached = Arc::new(Cached { archive, pulling });
-        lock(&self.entries).entry(digest).and_modify(|entry| entry.used = Some((Instant::now(), Arc::clone(&cached))));
+        lock(&self.entries)
+            .entry(digest)
+            .and_modify(|entry| entry.used = Some((Instant::now(), Arc::clone(&cached))));
         Ok(Some(cached))
     }
 
     fn has_space(&self, size: u64) -> bool {
         let entries = lock(&self.entries);
-        let fits =
-            entries.len() < ARTIFACTS_MAX && entries.values().map(|entry| entry.size).sum::<u64>() + size <= self.capacity.0;
+        let fits = entries.len() < ARTIFACTS_MAX
+            && entries.values().map(|entry| entry.size).sum::<u64>() + size <= self.capacity.0;
         drop(entries);
         fits && self.folder.check_space(size).is_ok()
     }
@@ -171,7 +211,11 @@ impl Cache {
             Some((at, _)) => at.elapsed(),
             None => UNUSED_FOR + entry.written_at.elapsed().unwrap_or_default(),
         };
-        let Some(digest) = evicted(entries.iter().map(|(digest, entry)| (*digest, idle_time(entry)))) else { return false };
+        let Some(digest) =
+            evicted(entries.iter().map(|(digest, entry)| (*digest, idle_time(entry))))
+        else {
+            return false;
+        };
         entries.remove(&digest);
         drop(entries);
         self.folder.remove(digest);

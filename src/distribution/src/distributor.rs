@@ -1,4 +1,5 @@
-//! The agent's handle on distribution. It decides which archives exist, and must not know how their pieces arrive.
+//! The agent's handle on distribution. It decides which archives exist, and must not know how their
+//! pieces arrive.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +31,8 @@ pub struct Distributor {
     answers: Arc<Answers>,
 }
 
-/// A whole archive whose digest was just checked. It stays on the disk, and early fetches wait, until this is dropped.
+/// A whole archive whose digest was just checked. It stays on the disk, and early fetches wait,
+/// until this is dropped.
 pub struct Obtained {
     pub manifest: Manifest,
     path: PathBuf,
@@ -68,12 +70,15 @@ impl Distributor {
         Self { answers: Arc::new(Answers::new(Arc::clone(&state), cache)), state }
     }
 
-    /// Serves the peer port, fetches early, and removes archives that are no longer wanted. Dropping the future ends all downloads.
+    /// Serves the peer port, fetches early, and removes archives that are no longer wanted.
+    /// Dropping the future ends all downloads.
     pub async fn run(&self) -> Infallible {
         let _stop = self.state.stop.clone().drop_guard();
         let serve = async {
             match self.state.options.listen {
-                Some(address) => listener::serve(address, &self.state.options, Arc::clone(&self.answers)).await,
+                Some(address) => {
+                    listener::serve(address, &self.state.options, Arc::clone(&self.answers)).await
+                }
                 None => std::future::pending().await,
             }
         };
@@ -93,7 +98,8 @@ impl Distributor {
         self.state.sweep_due.notify_one();
     }
 
-    /// Names the artifacts of the releases that should run. Their pieces are kept between attempts, until they are unpacked.
+    /// Names the artifacts of the releases that should run. Their pieces are kept between attempts,
+    /// until they are unpacked.
     pub fn set_desired(&self, desired: Vec<(PipelineName, Digest)>) {
         *lock(&self.state.desired) = desired;
         self.state.sweep_due.notify_one();
@@ -104,7 +110,8 @@ impl Distributor {
         self.state.news.take().await
     }
 
-    /// Fetches the missing pieces of `artifact`, ahead of all early fetches, and checks that its contents fit on the disk.
+    /// Fetches the missing pieces of `artifact`, ahead of all early fetches, and checks that its
+    /// contents fit on the disk.
     ///
     /// # Errors
     /// When no source delivers, the disk is too full, or the manifest is wrong.
@@ -112,11 +119,17 @@ impl Distributor {
         let (download, mut failure, need) = {
             let mut downloads = lock(&self.state.downloads);
             // The servers replace a manifest that they have lost.
-            if let Some(outdated) = downloads.get(&artifact.digest).filter(|known| known.artifact != artifact) {
+            if let Some(outdated) =
+                downloads.get(&artifact.digest).filter(|known| known.artifact != artifact)
+            {
                 outdated.stop.cancel();
                 downloads.remove(&artifact.digest);
             }
-            let download = Arc::clone(downloads.entry(artifact.digest).or_insert_with(|| download::start(&self.state, artifact)));
+            let download = Arc::clone(
+                downloads
+                    .entry(artifact.digest)
+                    .or_insert_with(|| download::start(&self.state, artifact)),
+            );
             let failure = download.failure.subscribe();
             self.state.needs.send_modify(|needs| *needs.entry(artifact.digest).or_default() += 1);
             (download, failure, Need { state: Arc::clone(&self.state), digest: artifact.digest })
@@ -132,7 +145,10 @@ impl Distributor {
             }
         };
         let state = Arc::clone(&self.state);
-        blocking(move || state.with_space(true, |folder| folder.check_space(artifact.unpacked_size.0))).await?;
+        blocking(move || {
+            state.with_space(true, |folder| folder.check_space(artifact.unpacked_size.0))
+        })
+        .await?;
         Ok(Obtained { manifest, path: self.state.folder.file_of(artifact.digest), _need: need })
     }
 }
@@ -143,7 +159,8 @@ async fn completed(download: &Download) -> Option<Arc<Archive>> {
     Some(archive)
 }
 
-/// Starts the early fetches of the plan, and removes the archives that neither the plan nor a pipeline wants. Blocking.
+/// Starts the early fetches of the plan, and removes the archives that neither the plan nor a
+/// pipeline wants. Blocking.
 fn sweep(state: &Arc<State>) {
     // Until a server has spoken, an agent that was restarted keeps all its pieces.
     let Some(plan) = state.plan.borrow().clone() else { return };
@@ -155,12 +172,16 @@ fn sweep(state: &Arc<State>) {
     state.remove_unless(is_planned, |digest| is_planned(digest) || awaited.contains(&digest));
     let mut complete = BTreeMap::new();
     for (_, planned) in plan.artifacts() {
-        let (digest, is_unpacked) = (planned.artifact.digest, is_unpacked(&planned.pipeline, planned.artifact.digest));
+        let (digest, is_unpacked) =
+            (planned.artifact.digest, is_unpacked(&planned.pipeline, planned.artifact.digest));
         // An archive that is unpacked already is still offered to the neighbors.
         let is_wanted = !is_unpacked || state.folder.file_of(digest).exists();
         let mut downloads = lock(&state.downloads);
-        let is_complete =
-            is_wanted && downloads.entry(digest).or_insert_with(|| download::start(state, planned.artifact)).is_complete();
+        let is_complete = is_wanted
+            && downloads
+                .entry(digest)
+                .or_insert_with(|| download::start(state, planned.artifact))
+                .is_complete();
         *complete.entry(planned.rollout).or_insert(true) &= is_unpacked || is_complete;
     }
     // Said again with every plan, since a new session may be with another server.

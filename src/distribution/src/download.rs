@@ -1,5 +1,5 @@
-//! The task that fetches one artifact: at once if a pipeline waits for it, and otherwise only while no pipeline waits for another.
-//! Must not know where pieces come from.
+//! The task that fetches one artifact: at once if a pipeline waits for it, and otherwise only while
+//! no pipeline waits for another. Must not know where pieces come from.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -19,9 +19,16 @@ const EARLY_RETRY_AFTER: Duration = Duration::from_secs(15);
 
 /// Starts the task for `artifact`.
 pub(crate) fn start(state: &Arc<State>, artifact: ArtifactRef) -> Arc<Download> {
-    let (archive, failure, dropped) = (watch::Sender::default(), watch::Sender::default(), Default::default());
-    let download = Arc::new(Download { artifact, archive, failure, dropped, stop: state.stop.child_token() });
-    tokio::spawn(download.stop.clone().run_until_cancelled_owned(run(Arc::clone(state), Arc::clone(&download))));
+    let (archive, failure, dropped) =
+        (watch::Sender::default(), watch::Sender::default(), Default::default());
+    let download =
+        Arc::new(Download { artifact, archive, failure, dropped, stop: state.stop.child_token() });
+    tokio::spawn(
+        download
+            .stop
+            .clone()
+            .run_until_cancelled_owned(run(Arc::clone(state), Arc::clone(&download))),
+    );
     download
 }
 
@@ -43,7 +50,11 @@ async fn run(state: Arc<State>, download: Arc<Download>) -> Infallible {
 }
 
 /// Fetches the missing pieces, and later those that turn out to be damaged.
-async fn keep_complete(state: &Arc<State>, download: &Arc<Download>, is_needed: bool) -> Result<Infallible, FetchError> {
+async fn keep_complete(
+    state: &Arc<State>,
+    download: &Arc<Download>,
+    is_needed: bool,
+) -> Result<Infallible, FetchError> {
     let archive = open(state, download, is_needed).await?;
     let mut pieces = archive.pieces.subscribe();
     loop {
@@ -57,13 +68,18 @@ async fn keep_complete(state: &Arc<State>, download: &Arc<Download>, is_needed: 
     }
 }
 
-async fn open(state: &Arc<State>, download: &Download, is_needed: bool) -> Result<Arc<Archive>, FetchError> {
+async fn open(
+    state: &Arc<State>,
+    download: &Download,
+    is_needed: bool,
+) -> Result<Arc<Archive>, FetchError> {
     if let Some(archive) = download.archive.borrow().clone() {
         return Ok(archive);
     }
     let (state, artifact) = (Arc::clone(state), download.artifact);
     let opened = blocking(move || {
-        let file = state.with_space(is_needed, |folder| folder.allocate(artifact, artifact.unpacked_size.0))?;
+        let file = state
+            .with_space(is_needed, |folder| folder.allocate(artifact, artifact.unpacked_size.0))?;
         Ok(Arc::new(Archive::open(&state.folder, artifact, file)))
     });
     let archive = opened.await?;

@@ -60,6 +60,10 @@ impl FetchError {
 
 impl From<reqwest::Error> for SourceError {
     fn from(error: reqwest::Error) -> Self {
-        if error.is_connect() { Self::Unreachable(error.without_url()) } else { Self::Broken(error.without_url()) }
+        if error.is_connect() {
+            Self::Unreachable(error.without_url())
+        } else {
+            Self::Broken(error.without_url())
+        }
     }
 }

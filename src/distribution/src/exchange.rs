@@ -1,4 +1,5 @@
-//! Makes the requests that the selector chooses, and tells it what neighbors announce and how requests end. Decides nothing itself.
+//! Makes the requests that the selector chooses, and tells it what neighbors announce and how
+//! requests end. Decides nothing itself.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,17 +21,21 @@ use super::{
     remote::Remote,
     state::{Download, State},
 };
-use swell_model::distribution::{ANNOUNCE_EVERY_MS, FetchRole, FetchedBytes, Outcome, Peer, PieceSet, Request, Selector, Source};
+use swell_model::distribution::{
+    ANNOUNCE_EVERY_MS, FetchRole, FetchedBytes, Outcome, Peer, PieceSet, Request, Selector, Source,
+};
 use swell_system::error_chain::chain;
 
 /// The selector is asked at least this often, for what falls due by time alone.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Requests to the servers that may fail, without any piece arriving in between, before the attempt fails.
+/// Requests to the servers that may fail, without any piece arriving in between, before the attempt
+/// fails.
 const UPSTREAM_FAILURES_MAX: u32 = 4;
 
 /// The first and the longest pause before a neighbor is asked again for its announcements.
-const LISTEN_AGAIN_AFTER: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+const LISTEN_AGAIN_AFTER: (Duration, Duration) =
+    (Duration::from_millis(50), Duration::from_secs(2));
 
 /// Announcements that wait for the selector. Beyond that, neighbors are not read.
 const ANNOUNCEMENTS_MAX: usize = 64;
@@ -78,12 +83,26 @@ pub(crate) async fn complete(
     archive: &Arc<Archive>,
     is_early: bool,
 ) -> Result<(), FetchError> {
-    let ((announce, mut announced), mut plans) = (mpsc::channel(ANNOUNCEMENTS_MAX), state.plan.subscribe());
-    let stall_spread_ms =
-        state.present_plan().entries(archive.artifact.digest).next().map_or(0, |(swarm, _)| swarm.stall_spread_ms);
-    let selector = Selector::new(archive.pieces.borrow().clone(), is_early, stall_spread_ms, fastrand::u64(..));
+    let ((announce, mut announced), mut plans) =
+        (mpsc::channel(ANNOUNCEMENTS_MAX), state.plan.subscribe());
+    let stall_spread_ms = state
+        .present_plan()
+        .entries(archive.artifact.digest)
+        .next()
+        .map_or(0, |(swarm, _)| swarm.stall_spread_ms);
+    let selector = Selector::new(
+        archive.pieces.borrow().clone(),
+        is_early,
+        stall_spread_ms,
+        fastrand::u64(..),
+    );
     let mut exchange = Exchange {
-        transfers: Transfers { state: Arc::clone(state), download: Arc::clone(download), archive: Arc::clone(archive), is_early },
+        transfers: Transfers {
+            state: Arc::clone(state),
+            download: Arc::clone(download),
+            archive: Arc::clone(archive),
+            is_early,
+        },
         selector,
         clock: Instant::now(),
         role: FetchRole::Direct,
@@ -119,59 +138,93 @@ impl Exchange {
         self.clock.elapsed().as_millis() as u64
     }
 
-    /// Takes role, neighbors and caches from the present plan. An artifact that is in no plan is fetched from upstream.
+    /// Takes role, neighbors and caches from the present plan. An artifact that is in no plan is
+    /// fetched from upstream.
     fn follow_plan(&mut self) {
         let Transfers { state, download, .. } = self.transfers.clone();
-        let (plan, digest, dropped) = (state.present_plan(), download.artifact.digest, lock(&download.dropped).clone());
+        let (plan, digest, dropped) =
+            (state.present_plan(), download.artifact.digest, lock(&download.dropped).clone());
         let entry = plan.entries(digest).next();
         self.role = entry.map_or(FetchRole::Direct, |(_, planned)| planned.role);
         let listed = entry.iter().flat_map(|(swarm, _)| &swarm.neighbors);
         let listed: Vec<&Peer> = listed.filter(|peer| !dropped.contains(&peer.target)).collect();
         let gone = self.neighbors.extract_if(.., |_, neighbor| !listed.contains(&&neighbor.peer));
-        gone.map(|(target, _)| target).collect::<BTreeSet<_>>().into_iter().for_each(|target| self.forget(target));
+        gone.map(|(target, _)| target)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .for_each(|target| self.forget(target));
         for peer in listed {
             if !self.neighbors.contains_key(&peer.target)
                 && let Some(remote) = Remote::neighbor(&state.options.key, peer)
             {
                 let stop = CancellationToken::new();
-                tokio::spawn(self.transfers.clone().listen(peer.target, remote.clone(), self.announce.clone(), stop.clone()));
-                let neighbor = Neighbor { peer: peer.clone(), remote, is_unreachable: false, _listening: stop.drop_guard() };
+                tokio::spawn(self.transfers.clone().listen(
+                    peer.target,
+                    remote.clone(),
+                    self.announce.clone(),
+                    stop.clone(),
+                ));
+                let neighbor = Neighbor {
+                    peer: peer.clone(),
+                    remote,
+                    is_unreachable: false,
+                    _listening: stop.drop_guard(),
+                };
                 self.neighbors.insert(peer.target, neighbor);
             }
         }
         let connect = |cache: Peer| {
-            let known = self.caches.iter().find(|(known, _)| *known == cache).map(|(_, remote)| remote.clone());
-            let remote = known.or_else(|| Remote::cache(&state.options.key, &cache, state.options.name.clone()))?;
+            let known = self
+                .caches
+                .iter()
+                .find(|(known, _)| *known == cache)
+                .map(|(_, remote)| remote.clone());
+            let remote = known.or_else(|| {
+                Remote::cache(&state.options.key, &cache, state.options.name.clone())
+            })?;
             Some((cache, remote))
         };
-        self.caches =
-            plan.caches_for(digest).into_iter().filter(|cache| !dropped.contains(&cache.target)).filter_map(connect).collect();
+        self.caches = plan
+            .caches_for(digest)
+            .into_iter()
+            .filter(|cache| !dropped.contains(&cache.target))
+            .filter_map(connect)
+            .collect();
     }
 
     fn forget(&mut self, neighbor: u32) {
         self.on_announcement(neighbor, None);
         let now = self.now();
-        for (request, transfer) in self.open.extract_if(.., |request, _| request.source == Source::Neighbor(neighbor)) {
+        for (request, transfer) in
+            self.open.extract_if(.., |request, _| request.source == Source::Neighbor(neighbor))
+        {
             transfer.abort();
             self.selector.ended(request, Outcome::Failed, now);
         }
     }
 
     fn on_announcement(&mut self, target: u32, pieces: Option<PieceSet>) {
-        let neighbor = self.neighbors.get_mut(&target).map(|neighbor| neighbor.is_unreachable = pieces.is_none());
-        let pieces = neighbor.and(pieces).unwrap_or_else(|| PieceSet::empty(self.selector.pieces().total()));
+        let neighbor = self
+            .neighbors
+            .get_mut(&target)
+            .map(|neighbor| neighbor.is_unreachable = pieces.is_none());
+        let pieces =
+            neighbor.and(pieces).unwrap_or_else(|| PieceSet::empty(self.selector.pieces().total()));
         self.selector.announced(target, &pieces);
     }
 
     fn ask(&mut self) {
         let is_cut_off = self.neighbors.values().all(|neighbor| neighbor.is_unreachable);
-        let (role, now) = (self.role.unless_cut_off(is_cut_off, self.transfers.is_early), self.now());
+        let (role, now) =
+            (self.role.unless_cut_off(is_cut_off, self.transfers.is_early), self.now());
         while let Some(request) = self.selector.next(role, now) {
             let (transfers, sources) = (self.transfers.clone(), self.sources(request.source));
             let transfer = self.running.spawn(async move {
                 let copy = |source| transfers.copy(source, request.piece);
                 match (request.source, sources.first()) {
-                    (Source::Neighbor(_), Some(neighbor)) => (request, copy(neighbor.clone()).await),
+                    (Source::Neighbor(_), Some(neighbor)) => {
+                        (request, copy(neighbor.clone()).await)
+                    }
                     _ => (request, transfers.state.upstream.ask(sources, copy).await),
                 }
             });
@@ -182,15 +235,23 @@ impl Exchange {
     /// The machines that are tried for a request, in order.
     fn sources(&self, source: Source) -> Vec<Remote> {
         match source {
-            Source::Neighbor(target) => Vec::from_iter(self.neighbors.get(&target).map(|neighbor| neighbor.remote.clone())),
-            Source::Upstream if self.caches.is_empty() || self.selector.has_left_caches(self.now()) => {
+            Source::Neighbor(target) => {
+                Vec::from_iter(self.neighbors.get(&target).map(|neighbor| neighbor.remote.clone()))
+            }
+            Source::Upstream
+                if self.caches.is_empty() || self.selector.has_left_caches(self.now()) =>
+            {
                 self.transfers.state.upstream.servers(None).collect()
             }
             Source::Upstream => self.caches.iter().map(|(_, remote)| remote.clone()).collect(),
         }
     }
 
-    fn on_end(&mut self, request: Request, result: Result<FetchedBytes, FetchError>) -> Result<(), FetchError> {
+    fn on_end(
+        &mut self,
+        request: Request,
+        result: Result<FetchedBytes, FetchError>,
+    ) -> Result<(), FetchError> {
         self.open.remove(&request);
         let outcome = match result.as_ref().map_err(FetchError::of_source) {
             Ok(bytes) => {
@@ -208,7 +269,8 @@ impl Exchange {
             Outcome::Received => self.upstream_failures = 0,
             Outcome::Failed => {
                 // Failures of caches lead to the servers, so only theirs count.
-                let are_servers = self.sources(request.source).iter().any(|source| source.target.is_none());
+                let are_servers =
+                    self.sources(request.source).iter().any(|source| source.target.is_none());
                 self.upstream_failures += u32::from(are_servers);
                 // The source may have been dropped.
                 self.follow_plan();
@@ -220,9 +282,13 @@ impl Exchange {
 }
 
 impl Transfers {
-    /// Fetches one piece, and reports how that went. Drops a cache or a neighbor that sends wrong bytes.
+    /// Fetches one piece, and reports how that went. Drops a cache or a neighbor that sends wrong
+    /// bytes.
     async fn copy(&self, source: Remote, piece: u32) -> Result<FetchedBytes, FetchError> {
-        let (digest, copied) = (self.archive.artifact.digest, source.copy_piece(&self.archive, piece, self.is_early).await);
+        let (digest, copied) = (
+            self.archive.artifact.digest,
+            source.copy_piece(&self.archive, piece, self.is_early).await,
+        );
         self.state.news.add(self.state.rollout_of(digest), |report| match &copied {
             Ok(bytes) => {
                 report.bytes += *bytes;
@@ -241,17 +307,26 @@ impl Transfers {
         copied
     }
 
-    /// Follows the pieces of a neighbor until `stop`. The first attempt outlives `stop`, so that even a short fetch finds a blocked port.
-    async fn listen(self, target: u32, neighbor: Remote, announce: mpsc::Sender<Announcement>, stop: CancellationToken) {
+    /// Follows the pieces of a neighbor until `stop`. The first attempt outlives `stop`, so that
+    /// even a short fetch finds a blocked port.
+    async fn listen(
+        self,
+        target: u32,
+        neighbor: Remote,
+        announce: mpsc::Sender<Announcement>,
+        stop: CancellationToken,
+    ) {
         let (digest, total) = (self.archive.artifact.digest, self.archive.pieces.borrow().total());
-        let (rollout, mut pause, mut reported) = (self.state.rollout_of(digest), LISTEN_AGAIN_AFTER.0, None);
+        let (rollout, mut pause, mut reported) =
+            (self.state.rollout_of(digest), LISTEN_AGAIN_AFTER.0, None);
         loop {
             let opened = neighbor.announcements(digest).await;
             let is_reached = !matches!(opened, Err(SourceError::Unreachable(_)));
             if reported.replace(is_reached) != Some(is_reached) {
-                self.state
-                    .news
-                    .add(rollout, |report| if is_reached { &mut report.reached } else { &mut report.unreachable }.push(target));
+                self.state.news.add(rollout, |report| {
+                    if is_reached { &mut report.reached } else { &mut report.unreachable }
+                        .push(target)
+                });
             }
             let listened = stop.run_until_cancelled(async {
                 if let Ok(stream) = opened {
@@ -269,7 +344,12 @@ impl Transfers {
 }
 
 /// Passes the newest bitmap of `stream` on, until the stream ends.
-async fn forward(mut stream: reqwest::Response, target: u32, total: u32, announce: &mpsc::Sender<Announcement>) {
+async fn forward(
+    mut stream: reqwest::Response,
+    target: u32,
+    total: u32,
+    announce: &mpsc::Sender<Announcement>,
+) {
     let (length, mut buffer) = (total.div_ceil(8).max(1) as usize, Vec::new());
     while let Ok(Some(chunk)) = stream.chunk().await
         && chunk.len() <= CHUNK_BYTES_MAX

@@ -1,4 +1,5 @@
-//! Accepts connections on the peer port, within bounds, and learns the key of each. Must not know what is asked on them.
+//! Accepts connections on the peer port, within bounds, and learns the key of each. Must not know
+//! what is asked on them.
 
 use std::{convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -23,7 +24,8 @@ const CONNECTIONS_MAX: (usize, usize) = (512, 4096);
 /// The most connections from one address.
 const CONNECTIONS_EACH_MAX: usize = 64;
 
-/// A connection keeps its place for at least this long. So the bounds on connections also bound the handshakes of each second.
+/// A connection keeps its place for at least this long. So the bounds on connections also bound the
+/// handshakes of each second.
 const PLACE_KEPT_FOR: Duration = Duration::from_secs(1);
 
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
@@ -34,27 +36,38 @@ const STUCK_AFTER: Duration = Duration::from_secs(20);
 /// The largest head of a request, and the most that is buffered for an answer.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// The most unsent bytes in the kernel. Without this bound it would take whole pieces, and the bound on uploads would mean nothing.
+/// The most unsent bytes in the kernel. Without this bound it would take whole pieces, and the
+/// bound on uploads would mean nothing.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// The pause after the port could not be opened.
 const LISTEN_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// After so many connections that were refused, or could not be accepted, comes a pause. That keeps a flood from taking a processor. With
-/// a pause after each, honest neighbors would wait in the kernel behind the flood until they give up.
+/// After so many connections that were refused, or could not be accepted, comes a pause. That keeps
+/// a flood from taking a processor. With a pause after each, honest neighbors would wait in the
+/// kernel behind the flood until they give up.
 const REFUSALS_AT_ONCE: u32 = 32;
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(1);
 
 /// Serves `address` until it is dropped.
-pub(crate) async fn serve(address: SocketAddr, options: &Options, answers: Arc<Answers>) -> Infallible {
-    let (listener, tls) = (listen(address).await, TlsAcceptor::from(Arc::new(options.key.server_config())));
-    let connections_max = if options.cache.is_some() { CONNECTIONS_MAX.1 } else { CONNECTIONS_MAX.0 };
-    let (mut connections, each_address, mut refusals) = (JoinSet::new(), Quota::new(CONNECTIONS_EACH_MAX), 0);
+pub(crate) async fn serve(
+    address: SocketAddr,
+    options: &Options,
+    answers: Arc<Answers>,
+) -> Infallible {
+    let (listener, tls) =
+        (listen(address).await, TlsAcceptor::from(Arc::new(options.key.server_config())));
+    let connections_max =
+        if options.cache.is_some() { CONNECTIONS_MAX.1 } else { CONNECTIONS_MAX.0 };
+    let (mut connections, each_address, mut refusals) =
+        (JoinSet::new(), Quota::new(CONNECTIONS_EACH_MAX), 0);
     loop {
         let accepted = listener.accept().await.ok();
         while connections.try_join_next().is_some() {}
         let accepted = accepted.filter(|_| connections.len() < connections_max);
-        let Some((stream, place)) = accepted.and_then(|(stream, from)| Some((stream, each_address.take(from.ip())?))) else {
+        let Some((stream, place)) =
+            accepted.and_then(|(stream, from)| Some((stream, each_address.take(from.ip())?)))
+        else {
             refusals = (refusals + 1) % REFUSALS_AT_ONCE;
             if refusals == 0 {
                 sleep(ACCEPT_AGAIN_AFTER).await;
@@ -86,11 +99,20 @@ async fn listen(address: SocketAddr) -> TcpListener {
     }
 }
 
-async fn serve_connection(stream: TcpStream, tls: TlsAcceptor, answers: Arc<Answers>) -> io::Result<()> {
+async fn serve_connection(
+    stream: TcpStream,
+    tls: TlsAcceptor,
+    answers: Arc<Answers>,
+) -> io::Result<()> {
     sockets::prepare(&stream, STUCK_AFTER)?;
     SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     let stream = timeout(HANDSHAKE_WITHIN, tls.accept(stream)).await??;
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).ok_or(io::ErrorKind::PermissionDenied)?;
+    let certificate = stream
+        .get_ref()
+        .1
+        .peer_certificates()
+        .and_then(<[_]>::first)
+        .ok_or(io::ErrorKind::PermissionDenied)?;
     let key = PublicKey::of(certificate).map_err(io::Error::other)?.hash;
     let service = service_fn(|request: Request<Incoming>| {
         Arc::clone(&answers).answer(key, request.into_parts().0).map(Ok::<_, Infallible>)

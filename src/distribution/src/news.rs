@@ -1,4 +1,5 @@
-//! The reports that wait for the agent's session. They are merged while they wait, so they stay small.
+//! The reports that wait for the agent's session. They are merged while they wait, so they stay
+//! small.
 
 use std::{collections::VecDeque, sync::Mutex};
 
@@ -7,7 +8,8 @@ use tokio::sync::Notify;
 use super::limits::lock;
 use swell_model::{distribution::FetchReport, ids::RolloutId};
 
-/// The most rollouts with a waiting report, and the most machines of each list in a report. Beyond that the oldest are forgotten.
+/// The most rollouts with a waiting report, and the most machines of each list in a report. Beyond
+/// that the oldest are forgotten.
 const LISTED_MAX: usize = 64;
 
 #[derive(Default)]
@@ -20,8 +22,12 @@ impl News {
     /// Adds to the report on `rollout`.
     pub fn add(&self, rollout: Option<RolloutId>, change: impl FnOnce(&mut FetchReport)) {
         let mut reports = lock(&self.reports);
-        let waiting = reports.iter().position(|report| report.rollout == rollout).and_then(|place| reports.remove(place));
-        let mut report = waiting.unwrap_or_else(|| FetchReport { rollout, ..FetchReport::default() });
+        let waiting = reports
+            .iter()
+            .position(|report| report.rollout == rollout)
+            .and_then(|place| reports.remove(place));
+        let mut report =
+            waiting.unwrap_or_else(|| FetchReport { rollout, ..FetchReport::default() });
         change(&mut report);
         for named in [&mut report.reached, &mut report.unreachable, &mut report.dropped] {
             named.sort_unstable();

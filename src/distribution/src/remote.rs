@@ -1,4 +1,5 @@
-//! One source of pieces, which is a server, a cache or a neighbor. None of them is trusted. Knows nothing of which one to ask.
+//! One source of pieces, which is a server, a cache or a neighbor. None of them is trusted. Knows
+//! nothing of which one to ask.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,7 +28,8 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(4);
 /// Time for which an unused connection is kept. The peer port closes it later than this.
 const IDLE_FOR: Duration = Duration::from_secs(10);
 
-/// Time without a byte after which a request fails. A machine that lost its power closes no connection.
+/// Time without a byte after which a request fails. A machine that lost its power closes no
+/// connection.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// A target that has proved its key to a cache.
@@ -60,7 +62,13 @@ pub(crate) struct Remote {
 
 impl Remote {
     pub fn server(client: Client, url: String, reader: Option<Reader>) -> Self {
-        Self { base_url: format!("{url}/v1/artifacts"), name: url, target: None, kind: Kind::Server(reader), client }
+        Self {
+            base_url: format!("{url}/v1/artifacts"),
+            name: url,
+            target: None,
+            kind: Kind::Server(reader),
+            client,
+        }
     }
 
     /// None if no HTTP client can be made.
@@ -77,13 +85,27 @@ impl Remote {
         let builder = Client::builder().no_proxy().redirect(redirect::Policy::none()).http1_only();
         let builder = builder.connect_timeout(CONNECT_WITHIN).pool_idle_timeout(IDLE_FOR);
         let built = builder.tls_backend_preconfigured(key.client_config(peer.key)).build();
-        let client = built.inspect_err(|error| tracing::error!(%error, "failed to make an HTTP client")).ok()?;
+        let client = built
+            .inspect_err(|error| tracing::error!(%error, "failed to make an HTTP client"))
+            .ok()?;
         let base_url = format!("https://{}/{area}", peer.address);
-        Some(Self { name: peer.name.to_string(), target: Some(peer.target), kind, base_url, client })
+        Some(Self {
+            name: peer.name.to_string(),
+            target: Some(peer.target),
+            kind,
+            base_url,
+            client,
+        })
     }
 
-    /// Fetches a piece into `archive`, and before it the manifest if that is still missing. Returns the piece's size under this source.
-    pub async fn copy_piece(&self, archive: &Arc<Archive>, piece: u32, is_early: bool) -> Result<FetchedBytes, FetchError> {
+    /// Fetches a piece into `archive`, and before it the manifest if that is still missing. Returns
+    /// the piece's size under this source.
+    pub async fn copy_piece(
+        &self,
+        archive: &Arc<Archive>,
+        piece: u32,
+        is_early: bool,
+    ) -> Result<FetchedBytes, FetchError> {
         let (digest, range) = (archive.artifact.digest, archive.range(piece));
         if archive.manifest().is_none() {
             let bytes = self.manifest(digest, is_early).await?;
@@ -127,13 +149,21 @@ impl Remote {
         send(self.request(Method::GET, digest, "pieces", false)).await
     }
 
-    fn request(&self, method: Method, digest: Digest, path: &str, is_early: bool) -> RequestBuilder {
+    fn request(
+        &self,
+        method: Method,
+        digest: Digest,
+        path: &str,
+        is_early: bool,
+    ) -> RequestBuilder {
         let url = format!("{}/{digest}/{path}", self.base_url);
         let request = match &self.kind {
             Kind::Server(Some(Reader { name, key })) => {
                 self.client.request(method, format!("{url}?target={name}&peer_key={key}"))
             }
-            Kind::Cache(own_name) => self.client.request(method, url).header(TARGET_HEADER, own_name.as_str()),
+            Kind::Cache(own_name) => {
+                self.client.request(method, url).header(TARGET_HEADER, own_name.as_str())
+            }
             Kind::Server(None) | Kind::Neighbor => self.client.request(method, url),
         };
         if is_early { request.header(EARLY_HEADER.0, EARLY_HEADER.1) } else { request }
@@ -161,14 +191,17 @@ async fn send(request: RequestBuilder) -> Result<Response, SourceError> {
     }
 }
 
-async fn unless_silent<T>(answer: impl Future<Output = reqwest::Result<T>>) -> Result<T, SourceError> {
+async fn unless_silent<T>(
+    answer: impl Future<Output = reqwest::Result<T>>,
+) -> Result<T, SourceError> {
     Ok(tokio::time::timeout(SILENCE_MAX, answer).await.map_err(|_| SourceError::Silent)??)
 }
 
 /// Reads an answer of at most `length_max` bytes.
 async fn read(request: RequestBuilder, length_max: usize) -> Result<Bytes, SourceError> {
     let mut response = send(request.timeout(PIECE_WITHIN)).await?;
-    let mut bytes = BytesMut::with_capacity(length_max.min(response.content_length().unwrap_or(0) as usize));
+    let mut bytes =
+        BytesMut::with_capacity(length_max.min(response.content_length().unwrap_or(0) as usize));
     while let Some(chunk) = unless_silent(response.chunk()).await? {
         if bytes.len() + chunk.len() > length_max {
             return Err(SourceError::WrongBytes);

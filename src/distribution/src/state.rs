@@ -1,4 +1,5 @@
-//! The options of distribution, and the state that its tasks share. Must not know how those tasks work.
+//! The options of distribution, and the state that its tasks share. Must not know how those tasks
+//! work.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -80,7 +81,8 @@ pub(crate) struct State {
     pub plan: watch::Sender<Option<Arc<DistributionPlan>>>,
     /// The artifacts of the releases that should run.
     pub desired: Mutex<Vec<(PipelineName, Digest)>>,
-    /// The artifacts that pipelines wait for or are unpacking, each with the number of those pipelines.
+    /// The artifacts that pipelines wait for or are unpacking, each with the number of those
+    /// pipelines.
     pub needs: watch::Sender<BTreeMap<Digest, usize>>,
     pub downloads: Mutex<BTreeMap<Digest, Arc<Download>>>,
     pub early_turns: Semaphore,
@@ -118,20 +120,34 @@ impl State {
         self.present_plan().entries(digest).next().map(|(_, planned)| planned.rollout)
     }
 
-    /// Ends the downloads that nobody needs and that `is_planned` does not keep. Removes every archive that then has no download and is
-    /// not `spared`. The caller holds `disk`. Blocking.
-    pub fn remove_unless(&self, is_planned: impl Fn(Digest) -> bool, spared: impl Fn(Digest) -> bool) {
+    /// Ends the downloads that nobody needs and that `is_planned` does not keep. Removes every
+    /// archive that then has no download and is not `spared`. The caller holds `disk`. Blocking.
+    pub fn remove_unless(
+        &self,
+        is_planned: impl Fn(Digest) -> bool,
+        spared: impl Fn(Digest) -> bool,
+    ) {
         let mut downloads = lock(&self.downloads);
-        let is_over = |digest: &Digest, _: &mut Arc<Download>| !is_planned(*digest) && !self.needs.borrow().contains_key(digest);
+        let is_over = |digest: &Digest, _: &mut Arc<Download>| {
+            !is_planned(*digest) && !self.needs.borrow().contains_key(digest)
+        };
         downloads.extract_if(.., is_over).for_each(|(_, download)| download.stop.cancel());
         let running: BTreeSet<Digest> = downloads.keys().copied().collect();
         drop(downloads);
-        self.folder.list().difference(&running).filter(|digest| !spared(**digest)).for_each(|digest| self.folder.remove(*digest));
+        self.folder
+            .list()
+            .difference(&running)
+            .filter(|digest| !spared(**digest))
+            .for_each(|digest| self.folder.remove(*digest));
     }
 
-    /// Runs `work` on the folder. If it lacks space and `is_needed`, the archives that were only fetched early give theirs up, provided
-    /// that this is enough. Blocking.
-    pub fn with_space<T>(&self, is_needed: bool, work: impl Fn(&Folder) -> Result<T, FetchError>) -> Result<T, FetchError> {
+    /// Runs `work` on the folder. If it lacks space and `is_needed`, the archives that were only
+    /// fetched early give theirs up, provided that this is enough. Blocking.
+    pub fn with_space<T>(
+        &self,
+        is_needed: bool,
+        work: impl Fn(&Folder) -> Result<T, FetchError>,
+    ) -> Result<T, FetchError> {
         let _disk = lock(&self.disk);
         match work(&self.folder) {
             Err(FetchError::NoSpace { needed, available, .. })
@@ -145,7 +161,14 @@ impl State {
     }
 
     fn unneeded_bytes(&self) -> u64 {
-        let unneeded = self.folder.list().into_iter().filter(|digest| !self.needs.borrow().contains_key(digest));
-        unneeded.filter_map(|digest| self.folder.file_of(digest).metadata().ok()).map(|found| found.len()).sum()
+        let unneeded = self
+            .folder
+            .list()
+            .into_iter()
+            .filter(|digest| !self.needs.borrow().contains_key(digest));
+        unneeded
+            .filter_map(|digest| self.folder.file_of(digest).metadata().ok())
+            .map(|found| found.len())
+            .sum()
     }
 }

@@ -1,4 +1,5 @@
-//! Tries several caches or servers in turn, and remembers which of them failed lately. Knows nothing of what is asked.
+//! Tries several caches or servers in turn, and remembers which of them failed lately. Knows
+//! nothing of what is asked.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +14,8 @@ use super::{
 };
 use swell_session::Servers;
 
-/// The first and the longest time for which a source that failed is tried last. It doubles with each further failure.
+/// The first and the longest time for which a source that failed is tried last. It doubles with
+/// each further failure.
 const PASSED_OVER_FOR: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 #[derive(Default)]
@@ -36,18 +38,23 @@ impl Upstream {
 
     /// The servers, that of the session first. A cache names the `reader` for which it asks.
     pub fn servers(&self, reader: Option<&Reader>) -> impl Iterator<Item = Remote> {
-        self.servers.urls().into_iter().map(move |url| Remote::server(self.servers.http(), url, reader.cloned()))
+        self.servers
+            .urls()
+            .into_iter()
+            .map(move |url| Remote::server(self.servers.http(), url, reader.cloned()))
     }
 
-    /// Makes `request` of each of `sources` until one succeeds or is busy. Otherwise it returns the error of the last one.
+    /// Makes `request` of each of `sources` until one succeeds or is busy. Otherwise it returns the
+    /// error of the last one.
     pub async fn ask<T, F: Future<Output = Result<T, FetchError>>>(
         &self,
         mut sources: Vec<Remote>,
         request: impl Fn(Remote) -> F,
     ) -> Result<T, FetchError> {
         let now = Instant::now();
-        sources
-            .sort_by_cached_key(|source| lock(&self.health).get(&source.name).is_some_and(|of| of.passed_over_until > Some(now)));
+        sources.sort_by_cached_key(|source| {
+            lock(&self.health).get(&source.name).is_some_and(|of| of.passed_over_until > Some(now))
+        });
         let mut last = FetchError::Stopping;
         for source in sources {
             let name = source.name.clone();
@@ -64,7 +71,10 @@ impl Upstream {
             let mut all = lock(&self.health);
             let health = all.entry(name).or_default();
             let pause = (PASSED_OVER_FOR.0 * (1 << health.failures.min(8))).min(PASSED_OVER_FOR.1);
-            *health = Health { failures: health.failures + 1, passed_over_until: Some(Instant::now() + pause) };
+            *health = Health {
+                failures: health.failures + 1,
+                passed_over_until: Some(Instant::now() + pause),
+            };
         }
         Err(last)
     }

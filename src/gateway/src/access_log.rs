@@ -1,4 +1,5 @@
-//! The access log: one line of JSON for each request, written by a thread of its own so that no request waits for a disk.
+//! The access log: one line of JSON for each request, written by a thread of its own so that no
+//! request waits for a disk.
 
 use std::{
     fs::{self, File},
@@ -50,12 +51,17 @@ impl Line {
     /// The line of a request that has just come.
     pub fn begin<B>(request: &Request<B>, client: IpAddr) -> Self {
         let cut = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
-        let field = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let field = |name| {
+            request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+        };
         Self {
             time: format!("{:.3}", jiff::Timestamp::now()),
             client,
             method: cut(request.method().as_str()),
-            host: cut(request.uri().authority().map_or_else(|| field(header::HOST), |authority| authority.as_str())),
+            host: cut(request
+                .uri()
+                .authority()
+                .map_or_else(|| field(header::HOST), |authority| authority.as_str())),
             path: cut(request.uri().path()),
             status: 0,
             bytes: None,
@@ -82,15 +88,24 @@ impl AccessLog {
         let file = (path != Path::new("-")).then(|| append(&path)).transpose()?;
         let ((lines, waiting), dropped) = (sync_channel(WAITING_MAX), Arc::<AtomicU64>::default());
         let counted = Arc::clone(&dropped);
-        std::thread::Builder::new().name("access-log".to_owned()).spawn(move || write(&waiting, &path, file, &counted))?;
+        std::thread::Builder::new()
+            .name("access-log".to_owned())
+            .spawn(move || write(&waiting, &path, file, &counted))?;
         Ok(Self { lines, dropped })
     }
 
     /// Completes `line` by its answer, and hands it to the writer.
     pub fn add<B>(&self, line: Line, answer: &Response<B>) {
-        let bytes = answer.headers().get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let bytes = answer
+            .headers()
+            .get(header::CONTENT_LENGTH)
+            .and_then(|length| length.to_str().ok()?.parse().ok());
         let ms = line.began.elapsed().as_micros() as f64 / 1000.0;
-        if self.lines.try_send(Line { status: answer.status().as_u16(), bytes, ms, ..line }).is_err() {
+        if self
+            .lines
+            .try_send(Line { status: answer.status().as_u16(), bytes, ms, ..line })
+            .is_err()
+        {
             self.dropped.fetch_add(1, Relaxed);
         }
     }
@@ -107,16 +122,20 @@ fn append(path: &Path) -> io::Result<File> {
 
 fn write(waiting: &Receiver<Line>, path: &Path, mut file: Option<File>, dropped: &AtomicU64) {
     for first in waiting {
-        let lines: Vec<String> =
-            [first].into_iter().chain(waiting.try_iter().take(1000)).flat_map(|line| serde_json::to_string(&line)).collect();
+        let lines: Vec<String> = [first]
+            .into_iter()
+            .chain(waiting.try_iter().take(1000))
+            .flat_map(|line| serde_json::to_string(&line))
+            .collect();
         let text = lines.join("\n") + "\n";
         let inode = |found: io::Result<fs::Metadata>| found.ok().map(|found| found.ino());
         let written = match &mut file {
             // Another file has its path now, or none, as after logrotate.
-            Some(file) if inode(file.metadata()) != inode(fs::metadata(path)) => append(path).and_then(|new| {
-                *file = new;
-                file.write_all(text.as_bytes())
-            }),
+            Some(file) if inode(file.metadata()) != inode(fs::metadata(path)) => append(path)
+                .and_then(|new| {
+                    *file = new;
+                    file.write_all(text.as_bytes())
+                }),
             Some(file) => file.write_all(text.as_bytes()),
             None => io::stdout().write_all(text.as_bytes()),
         };

@@ -1,5 +1,6 @@
-//! Whether an HTTP/2 connection is in use. Its client can answer pings for ever, while it asks nothing or reads no answer; over HTTP/1 the
-//! time limits of heads and of TCP end both. Knows nothing of routes.
+//! Whether an HTTP/2 connection is in use. Its client can answer pings for ever, while it asks
+//! nothing or reads no answer; over HTTP/1 the time limits of heads and of TCP end both. Knows
+//! nothing of routes.
 
 use std::{
     pin::Pin,
@@ -34,15 +35,19 @@ impl Activity {
         OpenRequest { activity: Arc::clone(self), is_working: true }
     }
 
-    /// Returns once, counted from now, there was no request for `without_requests`, or only answers that were not read for `unread`.
-    /// It is late by a quarter of the shorter time at most.
+    /// Returns once, counted from now, there was no request for `without_requests`, or only answers
+    /// that were not read for `unread`. It is late by a quarter of the shorter time at most.
     pub async fn until_unused(&self, without_requests: Duration, unread: Duration) {
         let began_ms = now_ms();
         loop {
             tokio::time::sleep(without_requests.min(unread) / 4).await;
             let is_working = self.working.load(SeqCst) > 0;
             let limit = if self.open.load(SeqCst) == 0 { without_requests } else { unread };
-            if !is_working && Duration::from_millis(now_ms().saturating_sub(self.moved_ms.load(SeqCst).max(began_ms))) >= limit {
+            if !is_working
+                && Duration::from_millis(
+                    now_ms().saturating_sub(self.moved_ms.load(SeqCst).max(began_ms)),
+                ) >= limit
+            {
                 return;
             }
         }
@@ -81,7 +86,8 @@ impl Drop for OpenRequest {
     }
 }
 
-/// A body that tells [`Activity`] who it waits for: it is asked for a frame only once the client has room for one.
+/// A body that tells [`Activity`] who it waits for: it is asked for a frame only once the client
+/// has room for one.
 #[derive(Debug)]
 pub struct CountedBody {
     body: ResponseBody,
@@ -92,7 +98,10 @@ impl Body for CountedBody {
     type Data = Bytes;
     type Error = BoxError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let next = Pin::new(&mut self.body).poll_frame(cx);
         self.request.set_working(next.is_pending());
         next

@@ -1,5 +1,5 @@
-//! The admin endpoints of a gateway: `/livez`, `/readyz`, `/metrics` (Prometheus text format 0.0.4) and `/routes` (the table in
-//! force, as JSON). Reads only; knows nothing of forwarding.
+//! The admin endpoints of a gateway: `/livez`, `/readyz`, `/metrics` (Prometheus text format 0.0.4)
+//! and `/routes` (the table in force, as JSON). Reads only; knows nothing of forwarding.
 
 use std::{
     fmt::Display,
@@ -43,17 +43,27 @@ impl Admin {
     /// Answers one request.
     pub fn answer(&self, method: &Method, path: &str) -> Response<ResponseBody> {
         if method != Method::GET && method != Method::HEAD {
-            return problem(StatusCode::METHOD_NOT_ALLOWED, "admin endpoints take GET and HEAD only");
+            return problem(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "admin endpoints take GET and HEAD only",
+            );
         }
         match path {
             "/livez" => text(StatusCode::OK, "text/plain", "ok\n".into()),
             "/readyz" => self.ready(),
             "/metrics" => text(StatusCode::OK, "text/plain; version=0.0.4", self.metrics()),
-            "/routes" => match serde_json::to_string_pretty(&without_secrets(&self.table.routes())) {
+            "/routes" => match serde_json::to_string_pretty(&without_secrets(&self.table.routes()))
+            {
                 Ok(json) => text(StatusCode::OK, "application/json", json + "\n"),
-                Err(error) => problem(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed to write the routes as JSON: {error}")),
+                Err(error) => problem(
+                    StatusCode::INTERNAL_SERVER_ERROR,
+                    &format!("failed to write the routes as JSON: {error}"),
+                ),
             },
-            _ => problem(StatusCode::NOT_FOUND, "no such admin endpoint; there are /livez, /readyz, /metrics and /routes"),
+            _ => problem(
+                StatusCode::NOT_FOUND,
+                "no such admin endpoint; there are /livez, /readyz, /metrics and /routes",
+            ),
         }
     }
 
@@ -63,16 +73,27 @@ impl Admin {
         }
         let state_version = self.table.state_version();
         if state_version == StateVersion::default() {
-            return problem(StatusCode::SERVICE_UNAVAILABLE, "the gateway has no routes yet, it waits for a server");
+            return problem(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the gateway has no routes yet, it waits for a server",
+            );
         }
-        text(StatusCode::OK, "text/plain", format!("ready: routes of state version {state_version}\n"))
+        text(
+            StatusCode::OK,
+            "text/plain",
+            format!("ready: routes of state version {state_version}\n"),
+        )
     }
 
     fn metrics(&self) -> String {
         let table = self.table.load();
         let mut out = Scrape::new(metrics::METRICS);
         out.add(&metrics::TABLE_INDEX, &[], table.state_version.index as f64);
-        out.add(&metrics::ACCESS_LOG_DROPPED, &[], self.access_log.as_ref().map_or(0, AccessLog::dropped) as f64);
+        out.add(
+            &metrics::ACCESS_LOG_DROPPED,
+            &[],
+            self.access_log.as_ref().map_or(0, AccessLog::dropped) as f64,
+        );
         add_requests(&mut out, &self.meters);
         add_services(&mut out, &table);
         for Status { source, not_after, has_problem } in self.certificates.statuses() {
@@ -88,7 +109,10 @@ fn without_secrets(table: &RouteTable) -> RouteTable {
     let services = table.services().iter().map(|(key, route)| {
         let mut route = Arc::clone(route);
         if route.split.is_some() {
-            Arc::make_mut(&mut route).split.iter_mut().for_each(|split| Arc::make_mut(split).secret = Digest::default());
+            Arc::make_mut(&mut route)
+                .split
+                .iter_mut()
+                .for_each(|split| Arc::make_mut(split).secret = Digest::default());
         }
         (key.clone(), route)
     });
@@ -103,13 +127,20 @@ fn add_requests(out: &mut Scrape, meters: &Meters) {
     }
     let bounds = LATENCY_BOUNDS_US.map(|bound| bound as f64 / 1e6);
     for (service, release, counts) in meters.totals() {
-        for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts.responses) {
+        for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts.responses)
+        {
             out.add(&metrics::REQUESTS, &[&service, &release, &class], count as f64);
         }
         out.add(&metrics::REQUESTS, &[&service, &release, &"unanswered"], counts.unanswered as f64);
         out.add(&metrics::BROKEN_BODIES, &[&service, &release], counts.broken as f64);
         let sum = counts.latency_us_sum as f64 / 1e6;
-        out.add_histogram(&metrics::REQUEST_SECONDS, &[&service, &release], &bounds, &counts.latency, sum);
+        out.add_histogram(
+            &metrics::REQUEST_SECONDS,
+            &[&service, &release],
+            &bounds,
+            &counts.latency,
+            sum,
+        );
     }
 }
 

@@ -1,8 +1,9 @@
-//! Which instance gets a request: own zone first, then own region, the less loaded of two random ones, an ejected one only when no
-//! other is left. Knows nothing of HTTP or of arms.
+//! Which instance gets a request: own zone first, then own region, the less loaded of two random
+//! ones, an ejected one only when no other is left. Knows nothing of HTTP or of arms.
 //!
-//! Two random choices: Mitzenmacher, *The Power of Two Choices in Randomized Load Balancing*, 2001. It spreads load almost as
-//! well as comparing all of them, and many gateways do not all choose the same one.
+//! Two random choices: Mitzenmacher, *The Power of Two Choices in Randomized Load Balancing*, 2001.
+//! It spreads load almost as well as comparing all of them, and many gateways do not all choose the
+//! same one.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -72,14 +73,24 @@ impl Candidates {
     }
 }
 
-/// Chooses as [`pick_untried`] does, or else an instance that was tried before. `None` only if all pools are empty.
-pub fn pick<'p>(pools: &[&'p Candidates], tried: &[SocketAddr], now_ms: u64) -> Option<&'p Arc<Candidate>> {
+/// Chooses as [`pick_untried`] does, or else an instance that was tried before. `None` only if all
+/// pools are empty.
+pub fn pick<'p>(
+    pools: &[&'p Candidates],
+    tried: &[SocketAddr],
+    now_ms: u64,
+) -> Option<&'p Arc<Candidate>> {
     pick_untried(pools, tried, now_ms).or_else(|| pick_among(pools, |_| true))
 }
 
-/// Chooses an instance that is not among `tried`, preferring earlier pools. Ejected instances are used when no other is left, so the last
-/// one stays in use. A retry avoids lost targets: most of them may be gone.
-pub fn pick_untried<'p>(pools: &[&'p Candidates], tried: &[SocketAddr], now_ms: u64) -> Option<&'p Arc<Candidate>> {
+/// Chooses an instance that is not among `tried`, preferring earlier pools. Ejected instances are
+/// used when no other is left, so the last one stays in use. A retry avoids lost targets: most of
+/// them may be gone.
+pub fn pick_untried<'p>(
+    pools: &[&'p Candidates],
+    tried: &[SocketAddr],
+    now_ms: u64,
+) -> Option<&'p Arc<Candidate>> {
     let fresh = |c: &Candidate| !tried.contains(&c.endpoint.address);
     let usable = |c: &Candidate| fresh(c) && !c.endpoint.is_ejected(now_ms);
     pick_among(pools, |c| usable(c) && (tried.is_empty() || !c.is_lost))
@@ -87,11 +98,17 @@ pub fn pick_untried<'p>(pools: &[&'p Candidates], tried: &[SocketAddr], now_ms: 
         .or_else(|| pick_among(pools, fresh))
 }
 
-fn pick_among<'p>(pools: &[&'p Candidates], allowed: impl Fn(&Candidate) -> bool) -> Option<&'p Arc<Candidate>> {
+fn pick_among<'p>(
+    pools: &[&'p Candidates],
+    allowed: impl Fn(&Candidate) -> bool,
+) -> Option<&'p Arc<Candidate>> {
     pools.iter().flat_map(|pool| &pool.0).find_map(|list| less_loaded_of_two(list, &allowed))
 }
 
-fn less_loaded_of_two(list: &[Arc<Candidate>], allowed: impl Fn(&Candidate) -> bool) -> Option<&Arc<Candidate>> {
+fn less_loaded_of_two(
+    list: &[Arc<Candidate>],
+    allowed: impl Fn(&Candidate) -> bool,
+) -> Option<&Arc<Candidate>> {
     if list.len() <= 1 {
         return list.first().filter(|only| allowed(only));
     }
@@ -131,7 +148,13 @@ mod tests {
     fn candidate(port: u16) -> Arc<Candidate> {
         let endpoint = Arc::new(Endpoint::new(([127, 0, 0, 1], port).into()).unwrap());
         let release = Arc::new("shop@1".parse().unwrap());
-        Arc::new(Candidate { release, endpoint, meter: Arc::default(), is_lost: false, is_new: false })
+        Arc::new(Candidate {
+            release,
+            endpoint,
+            meter: Arc::default(),
+            is_lost: false,
+            is_new: false,
+        })
     }
 
     fn eject(candidate: &Arc<Candidate>) {
@@ -172,7 +195,8 @@ mod tests {
     #[test]
     fn load_is_spread_evenly() {
         let candidates = Candidates([(1..=10).map(candidate).collect(), vec![], vec![]]);
-        let guards: Vec<_> = (0..1000).map(|_| pick(&[&candidates], &[], 2).unwrap().endpoint.begin()).collect();
+        let guards: Vec<_> =
+            (0..1000).map(|_| pick(&[&candidates], &[], 2).unwrap().endpoint.begin()).collect();
         let most = candidates.iter().map(|c| c.endpoint.in_flight()).max().unwrap();
         assert!(most <= 105, "{most} of {} on one of ten", guards.len());
     }

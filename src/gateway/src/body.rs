@@ -1,5 +1,5 @@
-//! A client's body on its way to an instance: bounded, timed, and kept whole for another attempt until it is read.
-//! Knows nothing of routes or retries.
+//! A client's body on its way to an instance: bounded, timed, and kept whole for another attempt
+//! until it is read. Knows nothing of routes or retries.
 
 use std::{
     pin::Pin,
@@ -61,7 +61,8 @@ impl Idle {
     }
 }
 
-/// A client's body, shared by the attempts of its request. The first attempt that reads it takes it.
+/// A client's body, shared by the attempts of its request. The first attempt that reads it takes
+/// it.
 #[derive(Debug)]
 pub struct ClientBody {
     untouched: Mutex<Option<Incoming>>,
@@ -90,7 +91,8 @@ impl Waiting {
 }
 
 impl ClientBody {
-    /// A body of which at most `bytes_max` bytes are passed on and which may stall for `idle_limit`.
+    /// A body of which at most `bytes_max` bytes are passed on and which may stall for
+    /// `idle_limit`.
     pub fn new(body: Incoming, bytes_max: u64, idle_limit: Duration) -> Arc<Self> {
         let size = body.size_hint();
         Arc::new(Self {
@@ -115,10 +117,15 @@ impl ClientBody {
         self.is_read.load(Relaxed)
     }
 
-    /// When the instance was last sent all that there is, as [`now_ms`]: the time of the last frame, or now while the client owes the next.
+    /// When the instance was last sent all that there is, as [`now_ms`]: the time of the last
+    /// frame, or now while the client owes the next.
     pub fn sent_ms(&self) -> u64 {
         let waits_for_client = lock(&self.waiting).since_us.is_some();
-        if waits_for_client && self.failure().is_none() { now_ms() } else { self.moved_ms.load(Relaxed) }
+        if waits_for_client && self.failure().is_none() {
+            now_ms()
+        } else {
+            self.moved_ms.load(Relaxed)
+        }
     }
 
     /// How long the instance has had to wait for the client so far, in microseconds.
@@ -185,12 +192,15 @@ impl Body for RequestBody {
     type Data = Bytes;
     type Error = BodyError;
 
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match self.get_mut() {
             Self::Empty => Poll::Ready(None),
-            Self::Buffered(bytes) => {
-                Poll::Ready(bytes.take().filter(|bytes| !bytes.is_empty()).map(|bytes| Ok(Frame::data(bytes))))
-            }
+            Self::Buffered(bytes) => Poll::Ready(
+                bytes.take().filter(|bytes| !bytes.is_empty()).map(|bytes| Ok(Frame::data(bytes))),
+            ),
             Self::Streamed(streamed) => streamed.poll_frame(cx),
         }
     }
@@ -206,14 +216,21 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Empty => SizeHint::with_exact(0),
-            Self::Buffered(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
-            Self::Streamed(streamed) => streamed.body.as_ref().map_or_else(|| streamed.source.size, Body::size_hint),
+            Self::Buffered(bytes) => {
+                SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
+            }
+            Self::Streamed(streamed) => {
+                streamed.body.as_ref().map_or_else(|| streamed.source.size, Body::size_hint)
+            }
         }
     }
 }
 
 impl Streamed {
-    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let body = match &mut self.body {
             Some(body) => body,
             none => match lock(&self.source.untouched).take() {
@@ -233,7 +250,11 @@ impl Streamed {
         Poll::Ready(next.map(|frame| {
             let frame = frame.map_err(|_| self.source.fail(BodyError::BrokenOff))?;
             self.passed += frame.data_ref().map_or(0, |data| data.len() as u64);
-            if self.passed > self.source.bytes_max { Err(self.source.fail(BodyError::TooLong)) } else { Ok(frame) }
+            if self.passed > self.source.bytes_max {
+                Err(self.source.fail(BodyError::TooLong))
+            } else {
+                Ok(frame)
+            }
         }))
     }
 }

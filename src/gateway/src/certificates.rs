@@ -1,4 +1,5 @@
-//! The certificates that a gateway serves, chosen by the name that a client asks for. `keeper` knows where they come from.
+//! The certificates that a gateway serves, chosen by the name that a client asks for. `keeper`
+//! knows where they come from.
 
 pub mod keeper;
 
@@ -45,13 +46,18 @@ impl Certificates {
     /// The certificate for `host`, which is in lower case. A wildcard matches one label.
     pub fn of(&self, host: &str) -> Option<Arc<CertifiedKey>> {
         let live = self.0.load();
-        live.by_name.get(host).or_else(|| live.by_name.get(&format!("*.{}", host.split_once('.')?.1))).cloned()
+        live.by_name
+            .get(host)
+            .or_else(|| live.by_name.get(&format!("*.{}", host.split_once('.')?.1)))
+            .cloned()
     }
 
-    /// The answer to a request for `path` at `host`, if it is the challenge of an order of this cluster.
+    /// The answer to a request for `path` at `host`, if it is the challenge of an order of this
+    /// cluster.
     pub fn challenge_answer(&self, host: &str, path: &str) -> Option<String> {
         let is_token = |token: &&str| {
-            (1..=512).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+            (1..=512).contains(&token.len())
+                && token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         };
         let token = path.strip_prefix(CHALLENGE_PATH).filter(is_token)?;
         Some(format!("{token}.{}", self.0.load().thumbprints.get(host)?))
@@ -65,6 +71,9 @@ impl Certificates {
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        hello.server_name().map_or_else(|| self.0.load().unnamed.clone(), |name| self.of(&name.to_ascii_lowercase()))
+        hello.server_name().map_or_else(
+            || self.0.load().unnamed.clone(),
+            |name| self.of(&name.to_ascii_lowercase()),
+        )
     }
 }

@@ -1,5 +1,6 @@
-//! Streams for answers that come before the end of their request, such as a 401 to an upload. Whoever closes a connection with unread
-//! bytes resets it, and the other side then fails to write before it has read the answer (RFC 9112, 9.6).
+//! Streams for answers that come before the end of their request, such as a 401 to an upload.
+//! Whoever closes a connection with unread bytes resets it, and the other side then fails to write
+//! before it has read the answer (RFC 9112, 9.6).
 
 use std::{
     io::{self, ErrorKind, IoSlice},
@@ -21,28 +22,45 @@ use tokio::{
 /// The longest time for which the rest of an upload is read and dropped.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 
-/// A connection to an instance on which writing never fails because the instance has closed it. Reading then finds its answer, or the end.
+/// A connection to an instance on which writing never fails because the instance has closed it.
+/// Reading then finds its answer, or the end.
 #[derive(Debug)]
 pub struct Answerable(pub TcpStream);
 
 fn unless_closed(written: io::Result<usize>, length: usize) -> io::Result<usize> {
     written.or_else(|error| {
-        if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) { Ok(length) } else { Err(error) }
+        if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) {
+            Ok(length)
+        } else {
+            Err(error)
+        }
     })
 }
 
 impl AsyncRead for Answerable {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Answerable {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(buf)])
     }
 
-    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0)
             .poll_write_vectored(cx, bufs)
             .map(|written| unless_closed(written, bufs.iter().map(|buf| buf.len()).sum()))
@@ -61,7 +79,8 @@ impl AsyncWrite for Answerable {
     }
 }
 
-/// A client's connection that, when it is shut down in the middle of an upload, reads on until the client closes it too.
+/// A client's connection that, when it is shut down in the middle of an upload, reads on until the
+/// client closes it too.
 #[derive(Debug)]
 pub struct Lingering<T> {
     io: T,
@@ -78,17 +97,29 @@ impl<T> Lingering<T> {
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for Lingering<T> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_read(cx, buf)
     }
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<T> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, buf)
     }
 
-    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write_vectored(cx, bufs)
     }
 
@@ -105,10 +136,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<T> {
         if until.is_none() {
             ready!(Pin::new(&mut *io).poll_shutdown(cx))?;
         }
-        let (until, mut dropped) = (until.get_or_insert_with(|| Box::pin(sleep(LINGER_MAX))), [0; 16 << 10]);
+        let (until, mut dropped) =
+            (until.get_or_insert_with(|| Box::pin(sleep(LINGER_MAX))), [0; 16 << 10]);
         while is_uploading.load(Relaxed) && until.as_mut().poll(cx).is_pending() {
             let mut buf = ReadBuf::new(&mut dropped);
-            if ready!(Pin::new(&mut *io).poll_read(cx, &mut buf)).is_err() || buf.filled().is_empty() {
+            if ready!(Pin::new(&mut *io).poll_read(cx, &mut buf)).is_err()
+                || buf.filled().is_empty()
+            {
                 break;
             }
         }

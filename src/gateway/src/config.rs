@@ -23,7 +23,8 @@ use swell_session::Servers;
 pub struct GatewayConfig {
     /// Shown to people; need not be unique.
     pub name: String,
-    /// Instances of the same region are preferred, and the region's share of a split applies. Empty for none.
+    /// Instances of the same region are preferred, and the region's share of a split applies. Empty
+    /// for none.
     pub region: String,
     /// Instances of the same zone are preferred.
     pub zone: String,
@@ -35,21 +36,26 @@ pub struct GatewayConfig {
     pub hosts: Hosts,
     /// Address of the admin endpoints; `None` for none. Loopback unless set.
     pub admin: Option<SocketAddr>,
-    /// File of the last table, so that the gateway serves after a restart without any server; `None` to keep it in memory only.
+    /// File of the last table, so that the gateway serves after a restart without any server;
+    /// `None` to keep it in memory only.
     pub table_file: Option<PathBuf>,
-    /// Servers that send routes; `None` when tables are applied by the caller ([`super::TableHandle::apply`]).
+    /// Servers that send routes; `None` when tables are applied by the caller
+    /// ([`super::TableHandle::apply`]).
     #[serde(skip)]
     pub servers: Option<Servers>,
-    /// Keep the `X-Forwarded-For`, `X-Forwarded-Proto`, `X-Forwarded-Host` and `Forwarded` of requests, for a gateway behind a load
-    /// balancer that sets them. Otherwise they are replaced, since any client could have written them.
+    /// Keep the `X-Forwarded-For`, `X-Forwarded-Proto`, `X-Forwarded-Host` and `Forwarded` of
+    /// requests, for a gateway behind a load balancer that sets them. Otherwise they are replaced,
+    /// since any client could have written them.
     pub trust_forwarded: bool,
     /// PEM files of certificates, each with that of its key.
     #[serde(skip)]
     pub certificate_files: Vec<(PathBuf, PathBuf)>,
-    /// Folder in which the certificates in use are kept, sealed, for a restart. `None` to keep them in memory only.
+    /// Folder in which the certificates in use are kept, sealed, for a restart. `None` to keep them
+    /// in memory only.
     #[serde(skip)]
     pub data_dir: Option<PathBuf>,
-    /// Whether plain requests for a host that has a certificate are redirected to the first listener with TLS.
+    /// Whether plain requests for a host that has a certificate are redirected to the first
+    /// listener with TLS.
     #[serde(skip)]
     pub redirects: bool,
     /// File of the access log, or `-` for standard output.
@@ -67,7 +73,11 @@ impl Default for GatewayConfig {
             name: "gateway".into(),
             region: String::new(),
             zone: String::new(),
-            listeners: vec![Listener { address: (Ipv4Addr::LOCALHOST, 7480).into(), service: None, tls: false }],
+            listeners: vec![Listener {
+                address: (Ipv4Addr::LOCALHOST, 7480).into(),
+                service: None,
+                tls: false,
+            }],
             hosts: Hosts::default(),
             admin: Some((Ipv4Addr::LOCALHOST, 7481).into()),
             table_file: None,
@@ -94,7 +104,9 @@ impl GatewayConfig {
         if self.hosts.environments.is_empty() {
             return ServedServices::Only(services.cloned().collect());
         }
-        ServedServices::Environments(services.map(|key| &key.environment).chain(&self.hosts.environments).cloned().collect())
+        ServedServices::Environments(
+            services.map(|key| &key.environment).chain(&self.hosts.environments).cloned().collect(),
+        )
     }
 
     /// Checks what the types cannot say.
@@ -113,10 +125,15 @@ impl GatewayConfig {
                      whole environment with --env production (`host` and `env` in the file)"
                 ));
             }
-            (None, false) => return Err("hosts are named, but `service` takes every request; remove one of them".into()),
+            (None, false) => {
+                return Err(
+                    "hosts are named, but `service` takes every request; remove one of them".into(),
+                );
+            }
             _ => {}
         }
-        if !self.certificate_files.is_empty() && !self.listeners.iter().any(|listener| listener.tls) {
+        if !self.certificate_files.is_empty() && !self.listeners.iter().any(|listener| listener.tls)
+        {
             return Err(
                 "certificates are named, but no address serves HTTPS; add --https 0.0.0.0:443 (`https` in the file)".into()
             );
@@ -146,10 +163,11 @@ pub struct Listener {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Connections of clients at once, over all listeners. At the bound none is accepted until one ends; the others wait in the
-    /// kernel's backlog.
+    /// Connections of clients at once, over all listeners. At the bound none is accepted until one
+    /// ends; the others wait in the kernel's backlog.
     pub connections_max: usize,
-    /// Time for a client to send a request's head, and time that a kept-alive connection may be idle.
+    /// Time for a client to send a request's head, and time that a kept-alive connection may be
+    /// idle.
     pub header_read_timeout: Millis,
     /// Header fields of a request; more are answered with 431.
     pub headers_max: usize,
@@ -157,18 +175,21 @@ pub struct Limits {
     pub header_bytes_max: ByteSize,
     /// Size of a request's body, streamed; more is answered with 413.
     pub request_body_max: ByteSize,
-    /// Bodies of idempotent requests up to this size are buffered, so that the request can be retried.
+    /// Bodies of idempotent requests up to this size are buffered, so that the request can be
+    /// retried.
     pub replay_body_max: ByteSize,
-    /// Time to connect to an instance. Within a network a connection takes a millisecond; a second means that it is gone.
+    /// Time to connect to an instance. Within a network a connection takes a millisecond; a second
+    /// means that it is gone.
     pub connect_timeout: Millis,
-    /// Time until an instance's answer begins, from the last byte of the request that was sent; then 504.
+    /// Time until an instance's answer begins, from the last byte of the request that was sent;
+    /// then 504.
     pub response_timeout: Millis,
     /// Time that a body (either way) or a tunnel may stall.
     pub idle_timeout: Millis,
     /// Idle connections kept open to each instance. Each thread gets an equal share, rounded up.
     pub upstream_idle_max: usize,
-    /// Time that they are kept: less than the 2 s after which gunicorn closes them (Node.js and uvicorn: 5 s), so that no request meets
-    /// a connection that is being closed.
+    /// Time that they are kept: less than the 2 s after which gunicorn closes them (Node.js and
+    /// uvicorn: 5 s), so that no request meets a connection that is being closed.
     pub upstream_idle_timeout: Millis,
     /// Attempts of one request, the first included.
     pub attempts_max: usize,
@@ -231,8 +252,14 @@ mod tests {
             "#,
         )
         .unwrap();
-        assert_eq!(config.listeners[0].service.as_ref().unwrap().to_string(), "shop/production/web");
-        assert_eq!((config.listeners.len(), config.limits.request_body_max), (2, ByteSize(10 << 20)));
+        assert_eq!(
+            config.listeners[0].service.as_ref().unwrap().to_string(),
+            "shop/production/web"
+        );
+        assert_eq!(
+            (config.listeners.len(), config.limits.request_body_max),
+            (2, ByteSize(10 << 20))
+        );
         assert_eq!(config.limits.drain_timeout, Millis::from_secs(60));
         let default: GatewayConfig = toml::from_str("").unwrap();
         assert_eq!(default.listeners[0].address.to_string(), "127.0.0.1:7480");
@@ -242,13 +269,27 @@ mod tests {
     #[test]
     fn gateway_needs_something_to_serve_and_asks_for_those_routes() {
         let mut config = GatewayConfig::default();
-        assert!(config.check().unwrap_err().starts_with("nothing would be served on 127.0.0.1:7480"));
-        let [shop, blog]: [ServiceKey; 2] = ["shop/prod/web", "blog/test/web"].map(|key| key.parse().unwrap());
-        config.listeners.push(Listener { address: (Ipv4Addr::LOCALHOST, 0).into(), service: Some(shop.clone()), tls: false });
+        assert!(
+            config.check().unwrap_err().starts_with("nothing would be served on 127.0.0.1:7480")
+        );
+        let [shop, blog]: [ServiceKey; 2] =
+            ["shop/prod/web", "blog/test/web"].map(|key| key.parse().unwrap());
+        config.listeners.push(Listener {
+            address: (Ipv4Addr::LOCALHOST, 0).into(),
+            service: Some(shop.clone()),
+            tls: false,
+        });
         config.hosts.name("blog.example", "blog/test/web").unwrap();
-        assert_eq!((config.check(), config.serves()), (Ok(()), ServedServices::Only([shop, blog].into())));
+        assert_eq!(
+            (config.check(), config.serves()),
+            (Ok(()), ServedServices::Only([shop, blog].into()))
+        );
         config.hosts.environments.insert("prod".parse().unwrap());
-        assert!(["other/prod/web", "blog/test/web"].iter().all(|key| config.serves().contains(&key.parse().unwrap())));
+        assert!(
+            ["other/prod/web", "blog/test/web"]
+                .iter()
+                .all(|key| config.serves().contains(&key.parse().unwrap()))
+        );
         config.listeners.remove(0);
         assert!(config.check().unwrap_err().contains("takes every request"));
     }

@@ -1,5 +1,5 @@
-//! One address that requests are sent to: its load, and whether it is ejected for failing too often.
-//! Keyed by address, so it outlives tables; knows nothing of services or releases.
+//! One address that requests are sent to: its load, and whether it is ejected for failing too
+//! often. Keyed by address, so it outlives tables; knows nothing of services or releases.
 
 use std::{
     net::SocketAddr,
@@ -103,7 +103,8 @@ impl Endpoint {
         }
     }
 
-    /// Records a failure: refused, broke off, timed out or answered 502, 503 or 504. Returns whether that ejects the address.
+    /// Records a failure: refused, broke off, timed out or answered 502, 503 or 504. Returns
+    /// whether that ejects the address.
     pub fn failed(&self, now_ms: u64) -> bool {
         let failures = self.failures_in_row.fetch_add(1, Relaxed) + 1;
         if failures < FAILURES_BEFORE_EJECTION || self.is_ejected(now_ms) {

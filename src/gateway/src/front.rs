@@ -1,4 +1,5 @@
-//! One connection of a client, from its TLS handshake to its end. Knows nothing of how requests are forwarded.
+//! One connection of a client, from its TLS handshake to its end. Knows nothing of how requests are
+//! forwarded.
 
 use std::{convert::Infallible, net::SocketAddr, pin::pin, sync::Arc};
 
@@ -51,7 +52,8 @@ pub struct Front {
 
 impl Front {
     pub fn new(runtime: Handle, proxy: Arc<Proxy>, entrance: Entrance) -> Self {
-        let (mut http1, mut http2, limits) = (http1::Builder::new(), http2::Builder::new(TokioExecutor::new()), &proxy.limits);
+        let (mut http1, mut http2, limits) =
+            (http1::Builder::new(), http2::Builder::new(TokioExecutor::new()), &proxy.limits);
         http1
             .timer(TokioTimer::new())
             .header_read_timeout(limits.header_read_timeout.as_duration())
@@ -75,8 +77,8 @@ impl Front {
         )
     }
 
-    /// Serves a connection. One that has not begun a request at `stop` is closed, since nothing of it is in flight. A gateway that
-    /// stops waits until `_graceful` is dropped.
+    /// Serves a connection. One that has not begun a request at `stop` is closed, since nothing of
+    /// it is in flight. A gateway that stops waits until `_graceful` is dropped.
     pub async fn serve(
         &self,
         stream: std::net::TcpStream,
@@ -88,14 +90,23 @@ impl Front {
         prepare(&stream, self.proxy.limits.idle())?;
         let limit = self.proxy.limits.header_read_timeout.as_duration();
         let Some(tls) = &self.entrance.tls else {
-            let Some(version) = stop.run_until_cancelled(speaks(&stream, limit)).await else { return Ok(()) };
+            let Some(version) = stop.run_until_cancelled(speaks(&stream, limit)).await else {
+                return Ok(());
+            };
             return self.speak(version?, stream, inbound, stop).await;
         };
         // Boxed, so that plain connections need not carry the state of TLS.
         Box::pin(async {
-            let Some(stream) = stop.run_until_cancelled(timeout(limit, tls.accept(stream))).await else { return Ok(()) };
+            let Some(stream) = stop.run_until_cancelled(timeout(limit, tls.accept(stream))).await
+            else {
+                return Ok(());
+            };
             let stream = stream??;
-            let version = if stream.get_ref().1.alpn_protocol() == Some(b"h2") { Speaks::Http2 } else { Speaks::Http1 };
+            let version = if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
+                Speaks::Http2
+            } else {
+                Speaks::Http1
+            };
             self.speak(version, stream, inbound, stop).await
         })
         .await
@@ -116,7 +127,8 @@ impl Front {
             let (proxy, inbound) = (Arc::clone(&self.proxy), Arc::clone(&inbound));
             async move { Ok::<_, Infallible>(proxy.answer(request, &inbound).await) }
         });
-        let mut connection = pin!(self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades());
+        let mut connection =
+            pin!(self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades());
         if let Some(ended) = stop.run_until_cancelled(&mut connection).await {
             return Ok(ended?);
         }
@@ -124,12 +136,23 @@ impl Front {
         Ok(connection.await?)
     }
 
-    /// Tells the client to go away at `stop` or once it does not use the connection, and closes that if it stays unused.
-    async fn serve_http2(&self, stream: impl Stream, inbound: Arc<Inbound>, stop: &CancellationToken) -> Result<(), BoxError> {
+    /// Tells the client to go away at `stop` or once it does not use the connection, and closes
+    /// that if it stays unused.
+    async fn serve_http2(
+        &self,
+        stream: impl Stream,
+        inbound: Arc<Inbound>,
+        stop: &CancellationToken,
+    ) -> Result<(), BoxError> {
         let activity = Arc::new(Activity::default());
         let service = service_fn(|request: Request<Incoming>| {
-            let (proxy, inbound, open) = (Arc::clone(&self.proxy), Arc::clone(&inbound), activity.begin());
-            async move { Ok::<_, Infallible>(proxy.answer(request, &inbound).await.map(|body| open.answer(body))) }
+            let (proxy, inbound, open) =
+                (Arc::clone(&self.proxy), Arc::clone(&inbound), activity.begin());
+            async move {
+                Ok::<_, Infallible>(
+                    proxy.answer(request, &inbound).await.map(|body| open.answer(body)),
+                )
+            }
         });
         let mut connection = pin!(self.http2.serve_connection(TokioIo::new(stream), service));
         let idle = self.proxy.limits.idle();

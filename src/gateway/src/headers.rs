@@ -1,5 +1,6 @@
-//! Header fields that a proxy passes on, removes and adds: RFC 9110 (7.6, hop-by-hop; 10.1.1, Expect), RFC 7239 (Forwarded),
-//! RFC 9113 (8.2.3, cookies). Knows nothing of routes or connections.
+//! Header fields that a proxy passes on, removes and adds: RFC 9110 (7.6, hop-by-hop; 10.1.1,
+//! Expect), RFC 7239 (Forwarded), RFC 9113 (8.2.3, cookies). Knows nothing of routes or
+//! connections.
 
 use std::{
     borrow::Cow,
@@ -13,7 +14,8 @@ use hyper::{
     http::uri::Authority,
 };
 
-/// The longest name of DNS, with a final dot and a port. Finding a service takes time by the square of this.
+/// The longest name of DNS, with a final dot and a port. Finding a service takes time by the square
+/// of this.
 const HOST_BYTES_MAX: usize = 260;
 
 /// Fields that concern one connection only, besides those that `Connection` names.
@@ -61,8 +63,8 @@ impl Peer {
         Self { ip, is_secure, address: ip.to_string().try_into().ok(), first_host: OnceLock::new() }
     }
 
-    /// Reads the host of a request: the authority of its target if it has one, else its one `Host` field. `Ok(None)` without either,
-    /// which HTTP/1.0 allows.
+    /// Reads the host of a request: the authority of its target if it has one, else its one `Host`
+    /// field. `Ok(None)` without either, which HTTP/1.0 allows.
     ///
     /// # Errors
     /// What is wrong, for the answer to the client: several `Host` fields, or an invalid one.
@@ -74,7 +76,9 @@ impl Peer {
         }
         let text = match (request.uri().authority(), first) {
             (Some(authority), _) => authority.as_str(),
-            (None, Some(field)) => field.to_str().map_err(|_| "a `Host` field that is not ASCII")?,
+            (None, Some(field)) => {
+                field.to_str().map_err(|_| "a `Host` field that is not ASCII")?
+            }
             (None, None) if request.version() == Version::HTTP_11 => return Err("no `Host` field"),
             (None, None) => return Ok(None),
         };
@@ -125,23 +129,28 @@ fn lists_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
         .any(|part| part.trim().eq_ignore_ascii_case(token))
 }
 
-/// The protocol that a request asks to upgrade to, if that is allowed. `h2c` is never passed on: an instance that agreed would
-/// get requests that the gateway does not see.
+/// The protocol that a request asks to upgrade to, if that is allowed. `h2c` is never passed on: an
+/// instance that agreed would get requests that the gateway does not see.
 pub fn upgrade_wanted<B>(request: &Request<B>) -> Option<HeaderValue> {
     let headers = request.headers();
     let protocol = headers.get(header::UPGRADE)?;
-    let asked = request.version() == Version::HTTP_11 && lists_token(headers, header::CONNECTION, "upgrade");
+    let asked = request.version() == Version::HTTP_11
+        && lists_token(headers, header::CONNECTION, "upgrade");
     let one = headers.get_all(header::UPGRADE).iter().count() == 1;
-    let refused =
-        protocol.to_str().map_or(true, |p| p.split(',').any(|p| p.trim().get(..2).is_some_and(|h| h.eq_ignore_ascii_case("h2"))));
+    let refused = protocol.to_str().map_or(true, |p| {
+        p.split(',').any(|p| p.trim().get(..2).is_some_and(|h| h.eq_ignore_ascii_case("h2")))
+    });
     (asked && one && !refused).then(|| protocol.clone())
 }
 
-/// Whether a request has no transfer coding, or only one `chunked` and no length. The gateway would pass any other on with another meaning.
+/// Whether a request has no transfer coding, or only one `chunked` and no length. The gateway would
+/// pass any other on with another meaning.
 pub fn has_plain_framing(headers: &HeaderMap) -> bool {
     let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
     let Some(first) = codings.next() else { return true };
-    first.as_bytes().eq_ignore_ascii_case(b"chunked") && codings.next().is_none() && !headers.contains_key(header::CONTENT_LENGTH)
+    first.as_bytes().eq_ignore_ascii_case(b"chunked")
+        && codings.next().is_none()
+        && !headers.contains_key(header::CONTENT_LENGTH)
 }
 
 /// Whether a balancer in front says that the client used HTTPS.
@@ -151,13 +160,16 @@ pub fn is_forwarded_https(headers: &HeaderMap) -> bool {
 
 /// Whether the content is gRPC, which needs HTTP/2. gRPC-Web does not.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
-    let rest = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    let rest = headers
+        .get(header::CONTENT_TYPE)
+        .and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
     matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
 /// Removes what concerns one connection only.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
-    // Most messages have none of these fields, and one pass over the names costs less than a lookup of each.
+    // Most messages have none of these fields, and one pass over the names costs less than a lookup
+    // of each.
     if !headers.keys().any(|name| name == header::TE || HOP_BY_HOP.contains(name)) {
         return;
     }
@@ -169,7 +181,12 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
         .filter(|token| *token != "keep-alive")
         .filter_map(|token| token.trim().parse().ok())
         // Naming these in `Connection` is a known way to make a proxy and a server disagree.
-        .filter(|name| !matches!(*name, header::HOST | header::CONTENT_LENGTH | header::CACHE_CONTROL | header::TE))
+        .filter(|name| {
+            !matches!(
+                *name,
+                header::HOST | header::CONTENT_LENGTH | header::CACHE_CONTROL | header::TE
+            )
+        })
         .collect();
     for name in HOP_BY_HOP.iter().chain(&named) {
         headers.remove(name);
@@ -184,12 +201,19 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Turns a client's header fields into those for an instance. What a client says of whom it forwards for is dropped unless
-/// `trust_forwarded`.
-pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: &Peer, host: Option<&Host>, trust_forwarded: bool) {
+/// Turns a client's header fields into those for an instance. What a client says of whom it
+/// forwards for is dropped unless `trust_forwarded`.
+pub fn prepare_request(
+    headers: &mut HeaderMap,
+    version: Version,
+    peer: &Peer,
+    host: Option<&Host>,
+    trust_forwarded: bool,
+) {
     strip_hop_by_hop(headers);
-    // The gateway answers `100-continue` itself, when it begins to read the body. No standard has `Proxy`, and CGI makes it
-    // `HTTP_PROXY`, through which a service would send its own requests (httpoxy). WSGI would take the last two for the fields of framing.
+    // The gateway answers `100-continue` itself, when it begins to read the body. No standard has
+    // `Proxy`, and CGI makes it `HTTP_PROXY`, through which a service would send its own requests
+    // (httpoxy). WSGI would take the last two for the fields of framing.
     let is_dropped = |name: &&HeaderName| {
         matches!(name.as_str(), "expect" | "proxy" | "transfer_encoding" | "content_length")
             || !trust_forwarded && is_of_a_proxy(name)
@@ -210,13 +234,15 @@ pub fn prepare_request(headers: &mut HeaderMap, version: Version, peer: &Peer, h
         headers.insert(header::HOST, host.header.clone());
         headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.header.clone());
     }
-    if let Some(forwarded) = host.map_or_else(|| peer.forwarded(""), |host| Some(host.forwarded.clone())) {
+    if let Some(forwarded) =
+        host.map_or_else(|| peer.forwarded(""), |host| Some(host.forwarded.clone()))
+    {
         append_to_list(headers, header::FORWARDED, forwarded);
     }
 }
 
-/// The client's address, from fields that [`prepare_request`] has prepared: the one that a trusted balancer appended last, or else the peer's.
-/// Earlier entries are the client's own claims.
+/// The client's address, from fields that [`prepare_request`] has prepared: the one that a trusted
+/// balancer appended last, or else the peer's. Earlier entries are the client's own claims.
 pub fn client_address(headers: &HeaderMap) -> Option<IpAddr> {
     let parse = |entry: &[u8]| {
         let entry = str::from_utf8(entry).ok()?.trim();
@@ -234,7 +260,9 @@ fn is_of_a_proxy(name: &HeaderName) -> bool {
     let is = |whole: &str| spelled().eq(whole.bytes());
     let family = "x-forwarded-";
     spelled().take(family.len()).eq(family.bytes())
-        || ["forwarded", "x-real-ip", "client-ip", "x-client-ip", "true-client-ip"].into_iter().any(is)
+        || ["forwarded", "x-real-ip", "client-ip", "x-client-ip", "true-client-ip"]
+            .into_iter()
+            .any(is)
 }
 
 fn join_with(values: &[HeaderValue], separator: &[u8]) -> Option<HeaderValue> {
@@ -271,7 +299,11 @@ mod tests {
     use super::*;
 
     fn request(fields: &[(&str, &str)]) -> Request<()> {
-        fields.iter().fold(Request::builder(), |builder, (name, value)| builder.header(*name, *value)).body(()).unwrap()
+        fields
+            .iter()
+            .fold(Request::builder(), |builder, (name, value)| builder.header(*name, *value))
+            .body(())
+            .unwrap()
     }
 
     fn peer() -> Peer {
@@ -308,7 +340,10 @@ mod tests {
         .0
         .headers;
         strip_hop_by_hop(&mut headers);
-        let left: Vec<_> = headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
+        let left: Vec<_> = headers
+            .iter()
+            .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
+            .collect();
         assert_eq!(left, ["host: shop.example", "accept: */*", "te: trailers"]);
     }
 
@@ -337,7 +372,11 @@ mod tests {
             assert_eq!(headers["x-forwarded-host"], "Shop.example:8080");
             assert_eq!(headers["x-forwarded-proto"], proto);
             assert_eq!(headers["forwarded"], forwarded);
-            assert_eq!(["x-forwarded-port", "x_forwarded_for", "x-real-ip"].map(|name| headers.contains_key(name)), [trust; 3]);
+            assert_eq!(
+                ["x-forwarded-port", "x_forwarded_for", "x-real-ip"]
+                    .map(|name| headers.contains_key(name)),
+                [trust; 3]
+            );
         }
     }
 
@@ -364,8 +403,9 @@ mod tests {
 
     #[test]
     fn upgrade_is_passed_on_unless_to_h2c() {
-        let wanted =
-            |connection: &str, protocol: &str| upgrade_wanted(&request(&[("connection", connection), ("upgrade", protocol)]));
+        let wanted = |connection: &str, protocol: &str| {
+            upgrade_wanted(&request(&[("connection", connection), ("upgrade", protocol)]))
+        };
         assert_eq!(wanted("keep-alive, Upgrade", "websocket").unwrap(), "websocket");
         assert!(wanted("keep-alive", "websocket").is_none());
         assert!(wanted("upgrade", "h2c").is_none());

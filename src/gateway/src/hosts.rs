@@ -1,5 +1,5 @@
-//! The hosts that a gateway answers for, from its own configuration: nothing that a server sends or a pipeline file says adds one.
-//! Knows nothing of routes.
+//! The hosts that a gateway answers for, from its own configuration: nothing that a server sends or
+//! a pipeline file says adds one. Knows nothing of routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use swell_model::{certificate::HostName, ids::EnvironmentName, routing::table::S
 /// The services that a request can reach by its host. The default is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hosts {
-    /// Whole host names in lower case, each with its services by the paths below which they are. The path of the whole host is empty.
+    /// Whole host names in lower case, each with its services by the paths below which they are.
+    /// The path of the whole host is empty.
     pub named: BTreeMap<String, BTreeMap<String, ServiceKey>>,
     /// Every service of these is served under its [`ServiceKey::host_prefix`].
     pub environments: BTreeSet<EnvironmentName>,
@@ -23,26 +24,42 @@ impl Hosts {
     /// What is wrong, and what to write.
     pub fn name(&mut self, host: &str, service: &str) -> Result<(), String> {
         let (name, path) = host.split_at(host.find('/').unwrap_or(host.len()));
-        let (Ok(name), true) = (name.parse::<HostName>(), is_plain(path) && !path.contains(['*', '?', '%', ' '])) else {
+        let (Ok(name), true) =
+            (name.parse::<HostName>(), is_plain(path) && !path.contains(['*', '?', '%', ' ']))
+        else {
             return Err(format!(
                 "`{host}` is not a host name; write one such as shop.example.com or shop.example.com/api, without scheme, port or `*`"
             ));
         };
-        let service = service.parse().map_err(|error| format!("the host {host} leads nowhere: {error}"))?;
-        match self.named.entry(name.to_string()).or_default().insert(path.trim_end_matches('/').to_owned(), service) {
+        let service =
+            service.parse().map_err(|error| format!("the host {host} leads nowhere: {error}"))?;
+        match self
+            .named
+            .entry(name.to_string())
+            .or_default()
+            .insert(path.trim_end_matches('/').to_owned(), service)
+        {
             Some(_) => Err(format!("the host {host} is named twice; remove one")),
             None => Ok(()),
         }
     }
 
-    /// The service that is named for the longest beginning of `path` at `host`. A path ends at a `/`: `/api` has `/api/x`, but not `/apis`.
+    /// The service that is named for the longest beginning of `path` at `host`. A path ends at a
+    /// `/`: `/api` has `/api/x`, but not `/apis`.
     ///
-    /// Where a host is divided by paths, a path with `..` leads nowhere. A service would resolve it to a place that is not its own here.
+    /// Where a host is divided by paths, a path with `..` leads nowhere. A service would resolve it
+    /// to a place that is not its own here.
     pub fn service_of(&self, host: &str, path: &str) -> Option<&ServiceKey> {
         let is_below = |prefix: &str| {
-            prefix.is_empty() || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            prefix.is_empty()
+                || path
+                    .strip_prefix(prefix)
+                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
-        let paths = self.named.get(host).filter(|paths| paths.keys().all(String::is_empty) || is_plain(path))?;
+        let paths = self
+            .named
+            .get(host)
+            .filter(|paths| paths.keys().all(String::is_empty) || is_plain(path))?;
         paths.iter().rev().find(|(prefix, _)| is_below(prefix)).map(|(_, service)| service)
     }
 
@@ -54,7 +71,8 @@ impl Hosts {
 
 /// Whether `path` has no segment `..`, in any spelling that a server may understand.
 fn is_plain(path: &str) -> bool {
-    let path = path.to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/").replace("%5c", "/");
+    let path =
+        path.to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/").replace("%5c", "/");
     !path.split(['/', '\\', ';']).any(|segment| segment == "..")
 }
 
@@ -65,7 +83,9 @@ mod tests {
     #[test]
     fn longest_path_that_ends_at_a_slash_takes_the_request() {
         let mut hosts = Hosts::default();
-        for (host, service) in [("a", "web"), ("a/api", "api"), ("a/api/v2/", "next"), ("b/public", "files")] {
+        for (host, service) in
+            [("a", "web"), ("a/api", "api"), ("a/api/v2/", "next"), ("b/public", "files")]
+        {
             hosts.name(host, &format!("shop/prod/{service}")).unwrap_or_default();
         }
         let of = |(host, path)| hosts.service_of(host, path).map_or("", |key| key.service.as_str());
@@ -73,7 +93,8 @@ mod tests {
             ["/", "/apis", "/api", "/api/v1", "/api/v2"].map(|path| of(("a", path))),
             ["web", "web", "api", "api", "next"]
         );
-        let paths = ["/public/x", "/", "/public/../admin", "/public/%2E%2e%2Fadmin", "/public/..;/admin"];
+        let paths =
+            ["/public/x", "/", "/public/../admin", "/public/%2E%2e%2Fadmin", "/public/..;/admin"];
         assert_eq!(paths.map(|path| of(("b", path))), ["files", "", "", "", ""]);
     }
 
@@ -84,6 +105,10 @@ mod tests {
         for bad in ["shop.example.com", "", "*.example.com", "a:80", "http://a", "a..b"] {
             assert!(hosts.name(bad, "shop/prod/web").is_err(), "{bad}");
         }
-        assert!(hosts.name("a", "web.shop.prod").is_err_and(|why| why.contains("PIPELINE/ENVIRONMENT/SERVICE")));
+        assert!(
+            hosts
+                .name("a", "web.shop.prod")
+                .is_err_and(|why| why.contains("PIPELINE/ENVIRONMENT/SERVICE"))
+        );
     }
 }

@@ -1,14 +1,17 @@
-//! A reverse proxy for HTTP/1.1, HTTP/2 and upgrades that routes by a table of its own.
-//! Must not know how tables are derived, nor need a server to keep serving.
+//! A reverse proxy for HTTP/1.1, HTTP/2 and upgrades that routes by a table of its own. Must not
+//! know how tables are derived, nor need a server to keep serving.
 //!
-//! The life of a request: `listen`, `front`, `workers` and `activity` (connection, TLS and thread) → `proxy` (service, attempts) → `visitor` and `trial`
-//! (user and arm) → `pools`, `balance` and `endpoint` (instance) → `outgoing`, `headers` and `body` (what is passed on) → `upstream`
-//! (connection to the instance) → `response_body` or `upgrade` (the answer, or a tunnel) → `tally` (outcome).
+//! The life of a request: `listen`, `front`, `workers` and `activity` (connection, TLS and thread)
+//! → `proxy` (service, attempts) → `visitor` and `trial` (user and arm) → `pools`, `balance` and
+//! `endpoint` (instance) → `outgoing`, `headers` and `body` (what is passed on) → `upstream`
+//! (connection to the instance) → `response_body` or `upgrade` (the answer, or a tunnel) → `tally`
+//! (outcome).
 //!
-//! Beside it: `table` (the routes, swapped as a whole, in maps of `shared_map`), `retry`, `measure` (counts), `metrics` (their names),
-//! `admin` (endpoints for probes and people), `hosts` (what is served), `session` (updates of the table, and reports) and
-//! `table_file` (the table on disk).
-//! Also `certificates` (those of HTTPS), `access_log`, `conditional` (`If-Modified-Since`) and `closing` (answers that come before the end of a request).
+//! Beside it: `table` (the routes, swapped as a whole, in maps of `shared_map`), `retry`, `measure`
+//! (counts), `metrics` (their names), `admin` (endpoints for probes and people), `hosts` (what is
+//! served), `session` (updates of the table, and reports) and `table_file` (the table on disk).
+//! Also `certificates` (those of HTTPS), `access_log`, `conditional` (`If-Modified-Since`) and
+//! `closing` (answers that come before the end of a request).
 
 mod access_log;
 mod activity;

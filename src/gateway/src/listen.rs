@@ -1,4 +1,5 @@
-//! A gateway as a whole: its listeners, its tasks, and how it stops. Knows nothing of how requests are forwarded.
+//! A gateway as a whole: its listeners, its tasks, and how it stops. Knows nothing of how requests
+//! are forwarded.
 
 use std::{
     convert::Infallible,
@@ -47,18 +48,22 @@ use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayI
 use swell_security::site;
 use swell_system::sockets;
 
-/// How often a changing table is saved, and how long after a failure it is tried again. Instances that left the routes drain once that is on
-/// the disk, so this is also how long they may wait for it.
+/// How often a changing table is saved, and how long after a failure it is tried again. Instances
+/// that left the routes drain once that is on the disk, so this is also how long they may wait for
+/// it.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 
-/// A gateway that stops leaves its newest connection so long to send a request. A client repeats none on a connection that it has just made.
+/// A gateway that stops leaves its newest connection so long to send a request. A client repeats
+/// none on a connection that it has just made.
 const FIRST_REQUEST_WITHIN: Duration = Duration::from_millis(500);
 
 /// Why a gateway did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
     /// An address could not be bound.
-    #[error("failed to listen on {address}: {source}; stop the program that uses it, or choose another with `--listen`")]
+    #[error(
+        "failed to listen on {address}: {source}; stop the program that uses it, or choose another with `--listen`"
+    )]
     Listen { address: SocketAddr, source: io::Error },
     /// The configuration cannot be used.
     #[error("the gateway's configuration cannot be used: {0}")]
@@ -88,10 +93,12 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Binds the addresses, starts the threads and loads the saved table. A damaged table is left out with a warning.
+    /// Binds the addresses, starts the threads and loads the saved table. A damaged table is left
+    /// out with a warning.
     ///
     /// # Errors
-    /// When an address cannot be bound, a thread cannot be started, or the configuration cannot be used.
+    /// When an address cannot be bound, a thread cannot be started, or the configuration cannot be
+    /// used.
     pub async fn bind(config: GatewayConfig) -> Result<Self, GatewayError> {
         config.check().map_err(GatewayError::Configured)?;
         let meters = Arc::new(Meters::default());
@@ -103,7 +110,9 @@ impl Gateway {
         };
         if let Some(saved) = &saved {
             match table.apply(&saved.table) {
-                Ok(()) => tracing::info!(state_version = %saved.table.state_version, "routing by the saved table"),
+                Ok(()) => {
+                    tracing::info!(state_version = %saved.table.state_version, "routing by the saved table")
+                }
                 Err(error) => tracing::warn!(%error, "saved table left out"),
             }
         }
@@ -112,11 +121,15 @@ impl Gateway {
         let unsaved = table.watch();
         let certificates = Arc::new(Certificates::default());
         let has_tls = config.listeners.iter().any(|listener| listener.tls);
-        let keeper =
-            has_tls.then(|| Keeper::open(&config, Arc::clone(&certificates))).transpose().map_err(GatewayError::Configured)?;
+        let keeper = has_tls
+            .then(|| Keeper::open(&config, Arc::clone(&certificates)))
+            .transpose()
+            .map_err(GatewayError::Configured)?;
         let listeners = open_listeners(&config, &certificates)?;
-        let unwritable = |error| GatewayError::Configured(format!("failed to open the access log: {error}"));
-        let access_log = config.access_log.clone().map(AccessLog::open).transpose().map_err(unwritable)?;
+        let unwritable =
+            |error| GatewayError::Configured(format!("failed to open the access log: {error}"));
+        let access_log =
+            config.access_log.clone().map(AccessLog::open).transpose().map_err(unwritable)?;
         let admin = match config.admin {
             Some(address) => Some(listen(address)?),
             None => None,
@@ -158,17 +171,33 @@ impl Gateway {
         self.admin.as_ref().map(|(_, address)| *address)
     }
 
-    /// Serves until `shutdown`. Then it accepts no new connections, finishes requests in flight within
-    /// [`crate::Limits::drain_timeout`], and closes what is left. The admin endpoints answer until the end.
+    /// Serves until `shutdown`. Then it accepts no new connections, finishes requests in flight
+    /// within [`crate::Limits::drain_timeout`], and closes what is left. The admin endpoints answer
+    /// until the end.
     pub async fn run(self, shutdown: CancellationToken) {
         let addresses = self.addresses();
-        let Self { id, config, listeners, certificates, keeper, access_log, admin, table, unsaved, saved, meters, workers } =
-            self;
+        let Self {
+            id,
+            config,
+            listeners,
+            certificates,
+            keeper,
+            access_log,
+            admin,
+            table,
+            unsaved,
+            saved,
+            meters,
+            workers,
+        } = self;
         let serves = config.serves();
         let stopping = Arc::new(AtomicBool::new(false));
         let tunnels = Tunnels::default();
-        let secure = listeners.iter().filter(|(.., entrance)| entrance.tls.is_some() && config.redirects);
-        let redirects = secure.map(|(_, address, entrance)| (entrance.service.clone(), address.port())).collect();
+        let secure =
+            listeners.iter().filter(|(.., entrance)| entrance.tls.is_some() && config.redirects);
+        let redirects = secure
+            .map(|(_, address, entrance)| (entrance.service.clone(), address.port()))
+            .collect();
         let https = Https { certificates: Arc::clone(&certificates), redirects };
         let proxy_on = |runtime: &Handle| {
             let upstream = Upstream::new(config.limits.clone(), workers.runtimes().len());
@@ -191,24 +220,52 @@ impl Gateway {
         let mut accepting = JoinSet::new();
         for (listener, _, entrance) in listeners {
             let front = |(runtime, proxy)| Arc::new(Front::new(runtime, proxy, entrance.clone()));
-            let (fronts, drain_timeout) =
-                (proxies.iter().cloned().map(front).collect(), config.limits.drain_timeout.as_duration());
-            accepting.spawn(accept(listener, fronts, Arc::clone(&permits), drain_timeout, shutdown.clone()));
+            let (fronts, drain_timeout) = (
+                proxies.iter().cloned().map(front).collect(),
+                config.limits.drain_timeout.as_duration(),
+            );
+            accepting.spawn(accept(
+                listener,
+                fronts,
+                Arc::clone(&permits),
+                drain_timeout,
+                shutdown.clone(),
+            ));
         }
         let until_end = CancellationToken::new();
         let mut beside = JoinSet::new();
         if let Some((listener, _)) = admin {
-            let admin = Admin { table: table.clone(), meters, certificates, access_log, stopping: Arc::clone(&stopping) };
+            let admin = Admin {
+                table: table.clone(),
+                meters,
+                certificates,
+                access_log,
+                stopping: Arc::clone(&stopping),
+            };
             beside.spawn(serve_admin(listener, admin, until_end.clone()));
         }
         if let Some(keeper) = keeper {
-            let kept = shutdown.clone().run_until_cancelled_owned(keeper.run(config.servers.clone(), table.clone()));
+            let kept = shutdown
+                .clone()
+                .run_until_cancelled_owned(keeper.run(config.servers.clone(), table.clone()));
             beside.spawn(async { kept.await.unwrap_or_default() });
         }
         if let Some(servers) = config.servers {
-            let identity =
-                Identity { gateway: id.clone(), name: config.name, region: config.region, zone: config.zone, addresses, serves };
-            beside.spawn(session::keep(servers, identity, table.clone(), saved.subscribe(), shutdown.clone()));
+            let identity = Identity {
+                gateway: id.clone(),
+                name: config.name,
+                region: config.region,
+                zone: config.zone,
+                addresses,
+                serves,
+            };
+            beside.spawn(session::keep(
+                servers,
+                identity,
+                table.clone(),
+                saved.subscribe(),
+                shutdown.clone(),
+            ));
         }
         if let Some(path) = config.table_file {
             beside.spawn(save_tables(path, id, table, unsaved, saved, until_end.clone()));
@@ -248,27 +305,42 @@ fn open_listeners(
     config: &GatewayConfig,
     certificates: &Arc<Certificates>,
 ) -> Result<Vec<(TcpListener, SocketAddr, Entrance)>, GatewayError> {
-    let tls = site::server_config(certificates.clone()).map_err(|error| GatewayError::Configured(error.to_string()))?;
+    let tls = site::server_config(certificates.clone())
+        .map_err(|error| GatewayError::Configured(error.to_string()))?;
     let tls = TlsAcceptor::from(Arc::new(tls));
-    let mut inherited: Vec<_> = config.inherited.iter().filter_map(|socket| Some((socket, socket.local_addr().ok()?))).collect();
+    let mut inherited: Vec<_> = config
+        .inherited
+        .iter()
+        .filter_map(|socket| Some((socket, socket.local_addr().ok()?)))
+        .collect();
     let mut listeners = Vec::new();
     for wanted in &config.listeners {
         let is_wanted = |bound: SocketAddr| {
             bound == wanted.address
-                || bound.port() == wanted.address.port() && bound.ip().is_unspecified() && wanted.address.ip().is_unspecified()
+                || bound.port() == wanted.address.port()
+                    && bound.ip().is_unspecified()
+                    && wanted.address.ip().is_unspecified()
         };
-        let (listener, address) =
-            match inherited.iter().position(|(_, bound)| is_wanted(*bound)).map(|place| inherited.remove(place)) {
-                Some((socket, address)) => {
-                    let own = socket.set_nonblocking(true).and_then(|()| TcpListener::from_std(socket.try_clone()?));
-                    (own.map_err(|source| GatewayError::Listen { address, source })?, address)
-                }
-                None => listen(wanted.address)?,
-            };
+        let (listener, address) = match inherited
+            .iter()
+            .position(|(_, bound)| is_wanted(*bound))
+            .map(|place| inherited.remove(place))
+        {
+            Some((socket, address)) => {
+                let own = socket
+                    .set_nonblocking(true)
+                    .and_then(|()| TcpListener::from_std(socket.try_clone()?));
+                (own.map_err(|source| GatewayError::Listen { address, source })?, address)
+            }
+            None => listen(wanted.address)?,
+        };
         listeners.push((
             listener,
             address,
-            Entrance { service: wanted.service.clone().map(Arc::new), tls: wanted.tls.then(|| tls.clone()) },
+            Entrance {
+                service: wanted.service.clone().map(Arc::new),
+                tls: wanted.tls.then(|| tls.clone()),
+            },
         ));
     }
     match inherited.first() {
@@ -286,7 +358,8 @@ fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), GatewayError
     Ok((listener, bound))
 }
 
-/// Accepts connections and hands each to one of `fronts` until `stop`, then lets open ones finish within `drain_timeout`.
+/// Accepts connections and hands each to one of `fronts` until `stop`, then lets open ones finish
+/// within `drain_timeout`.
 async fn accept(
     listener: TcpListener,
     fronts: Vec<Arc<Front>>,
@@ -295,7 +368,8 @@ async fn accept(
     stop: CancellationToken,
 ) {
     let graceful = GracefulShutdown::new();
-    let (mut connections, closing, mut closes_at) = (JoinSet::new(), CancellationToken::new(), Instant::now());
+    let (mut connections, closing, mut closes_at) =
+        (JoinSet::new(), CancellationToken::new(), Instant::now());
     loop {
         let next = async {
             let permit = Arc::clone(&permits).acquire_owned().await;
@@ -314,7 +388,9 @@ async fn accept(
             continue;
         };
         // Each connection holds a reference, so this is the thread with the fewest.
-        let Some(least_used) = fronts.iter().min_by_key(|front| Arc::strong_count(front)) else { break };
+        let Some(least_used) = fronts.iter().min_by_key(|front| Arc::strong_count(front)) else {
+            break;
+        };
         let (front, watcher, stop) = (Arc::clone(least_used), graceful.watcher(), closing.clone());
         let inbound = front.inbound(peer, permit);
         closes_at = Instant::now() + FIRST_REQUEST_WITHIN;
@@ -329,7 +405,10 @@ async fn accept(
     sleep_until(closes_at).await;
     closing.cancel();
     if timeout(drain_timeout, graceful.shutdown()).await.is_err() {
-        tracing::warn!(connections = connections.len(), "drain timed out, closing connections with requests in flight");
+        tracing::warn!(
+            connections = connections.len(),
+            "drain timed out, closing connections with requests in flight"
+        );
     }
 }
 
@@ -368,8 +447,9 @@ async fn serve_admin(listener: TcpListener, admin: Admin, stop: CancellationToke
     }
 }
 
-/// Saves the table in force when it changed, at most once in [`SAVE_EVERY`], and the last one at the end. Tells `saved` which table is on the
-/// disk. While that is full, servers see that departures wait for this gateway, until its grace is over.
+/// Saves the table in force when it changed, at most once in [`SAVE_EVERY`], and the last one at
+/// the end. Tells `saved` which table is on the disk. While that is full, servers see that
+/// departures wait for this gateway, until its grace is over.
 async fn save_tables(
     path: PathBuf,
     gateway: GatewayId,
@@ -403,7 +483,10 @@ async fn save_tables(
             }
             Err(error) => {
                 if !std::mem::replace(&mut is_failing, true) {
-                    tracing::warn!(error, "failed to save routes, a restart would bring back older ones; trying again");
+                    tracing::warn!(
+                        error,
+                        "failed to save routes, a restart would bring back older ones; trying again"
+                    );
                 }
                 unsaved.mark_changed();
             }

@@ -1,4 +1,5 @@
-//! Counts of requests by release: totals for the metrics, and the last minutes for servers. Knows nothing of users or arms.
+//! Counts of requests by release: totals for the metrics, and the last minutes for servers. Knows
+//! nothing of users or arms.
 
 use std::{
     collections::BTreeMap,
@@ -41,7 +42,8 @@ pub enum Ending {
     Answered { status: u16, latency_us: u64 },
     /// The connection was refused or reset, or the answer did not come in time.
     Unanswered,
-    /// The client went away first. The time until then still counts, or a release that hangs would never be judged.
+    /// The client went away first. The time until then still counts, or a release that hangs would
+    /// never be judged.
     Abandoned { latency_us: u64 },
 }
 
@@ -49,9 +51,13 @@ impl Ending {
     /// What the attempt says about its release.
     pub fn outcome(self) -> Outcome {
         match self {
-            Self::Answered { status, latency_us } => Outcome { failed: status >= 500, latency_us: Some(latency_us) },
+            Self::Answered { status, latency_us } => {
+                Outcome { failed: status >= 500, latency_us: Some(latency_us) }
+            }
             Self::Unanswered => Outcome { failed: true, latency_us: None },
-            Self::Abandoned { latency_us } => Outcome { failed: false, latency_us: Some(latency_us) },
+            Self::Abandoned { latency_us } => {
+                Outcome { failed: false, latency_us: Some(latency_us) }
+            }
         }
     }
 }
@@ -74,7 +80,9 @@ impl ReleaseMeter {
         let mut counted = lock(&self.0);
         counted.latest = second;
         match ending {
-            Ending::Answered { status, latency_us } => counted.total.count_answer(status, latency_us),
+            Ending::Answered { status, latency_us } => {
+                counted.total.count_answer(status, latency_us)
+            }
             Ending::Unanswered => counted.total.unanswered += 1,
             Ending::Abandoned { .. } => {}
         }
@@ -134,7 +142,10 @@ impl Meters {
 
     /// Counts of every release since the gateway started.
     pub fn totals(&self) -> Vec<(ServiceKey, ReleaseId, Counts)> {
-        lock(&self.releases).iter().map(|((s, r), meter)| (s.clone(), r.clone(), meter.total())).collect()
+        lock(&self.releases)
+            .iter()
+            .map(|((s, r), meter)| (s.clone(), r.clone(), meter.total()))
+            .collect()
     }
 
     /// The releases that had requests of users within [`RECENT_WINDOW`].
@@ -142,14 +153,19 @@ impl Meters {
         let releases = lock(&self.releases);
         let all = releases.iter().map(|(key, meter)| (key, meter.recent(RECENT_WINDOW)));
         all.filter(|(_, totals)| totals.requests > 0)
-            .map(|((service, release), totals)| RecentTraffic { service: service.clone(), release: release.clone(), totals })
+            .map(|((service, release), totals)| RecentTraffic {
+                service: service.clone(),
+                release: release.clone(),
+                totals,
+            })
             .collect()
     }
 
     /// Forgets releases that are in no table and had no request for ten minutes.
     pub fn forget_unused(&self, now_second: u64) {
         let long_ago = now_second.saturating_sub(SECONDS_KEPT);
-        lock(&self.releases).retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_quiet_since(long_ago));
+        lock(&self.releases)
+            .retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_quiet_since(long_ago));
     }
 }
 

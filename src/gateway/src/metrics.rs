@@ -1,4 +1,5 @@
-//! Every metric of a gateway, with its kind, labels and meaning. The module `admin` reads their values.
+//! Every metric of a gateway, with its kind, labels and meaning. The module `admin` reads their
+//! values.
 
 swell_system::declare_metrics! {
     TABLE_INDEX: GAUGE "swell_gateway_table_index" []

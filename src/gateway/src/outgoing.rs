@@ -1,4 +1,5 @@
-//! A client's request in the form that instances get, kept for as many attempts as it may have. Knows nothing of connections.
+//! A client's request in the form that instances get, kept for as many attempts as it may have.
+//! Knows nothing of connections.
 
 use std::sync::Arc;
 
@@ -32,7 +33,11 @@ impl Outgoing {
     pub fn for_attempt(&mut self, endpoint: &Endpoint) -> Request<RequestBody> {
         let mut request = Request::new(self.body.for_attempt());
         *request.method_mut() = self.method.clone();
-        *request.headers_mut() = if self.keeps_headers() { self.headers.clone() } else { std::mem::take(&mut self.headers) };
+        *request.headers_mut() = if self.keeps_headers() {
+            self.headers.clone()
+        } else {
+            std::mem::take(&mut self.headers)
+        };
         if !self.has_host
             && let Ok(host) = endpoint.authority.as_str().parse()
         {
@@ -59,8 +64,9 @@ impl Outgoing {
         }
     }
 
-    /// Whether an attempt gets a copy of the fields. An idempotent request may be repeated after it was written, the client for gRPC never
-    /// gives a request back, and a missing host is filled in for each instance.
+    /// Whether an attempt gets a copy of the fields. An idempotent request may be repeated after it
+    /// was written, the client for gRPC never gives a request back, and a missing host is filled in
+    /// for each instance.
     fn keeps_headers(&self) -> bool {
         self.method.is_idempotent() || self.is_grpc || !self.has_host
     }
@@ -90,7 +96,11 @@ impl OutgoingBody {
 
     /// What another attempt could send.
     pub fn left(&self) -> BodyLeft {
-        if self.upload().is_none_or(|upload| upload.is_untouched()) { BodyLeft::Whole } else { BodyLeft::Spent }
+        if self.upload().is_none_or(|upload| upload.is_untouched()) {
+            BodyLeft::Whole
+        } else {
+            BodyLeft::Spent
+        }
     }
 
     /// Why the client's body ended early, if it did.

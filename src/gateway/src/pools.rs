@@ -1,4 +1,5 @@
-//! The instances of a service, divided between the arms of its split, and the rules for leaving an arm. Knows nothing of users or of HTTP.
+//! The instances of a service, divided between the arms of its split, and the rules for leaving an
+//! arm. Knows nothing of users or of HTTP.
 
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
@@ -34,21 +35,34 @@ pub struct Pools {
 
 impl Pools {
     /// Divides `serving` for a gateway at `place`.
-    pub fn new(serving: &[(&Instance, Arc<Candidate>)], split: Option<&Split>, place: &Place) -> Self {
+    pub fn new(
+        serving: &[(&Instance, Arc<Candidate>)],
+        split: Option<&Split>,
+        place: &Place,
+    ) -> Self {
         let mut pools = Self {
-            is_complete: split.is_some_and(|split| split.trial().is_none() && split.weight() >= Weight::ALL),
+            is_complete: split
+                .is_some_and(|split| split.trial().is_none() && split.weight() >= Weight::ALL),
             is_on_trial: split.is_some_and(|split| split.trial().is_some()),
             is_irreversible: split.is_some_and(|split| split.is_irreversible),
             ..Self::default()
         };
         let has_round = split.is_some_and(|split| split.at_gateway(&place.region).round.is_some());
-        let changed: BTreeSet<_> =
-            serving.iter().filter(|(_, candidate)| candidate.is_new).map(|(instance, _)| &instance.target).collect();
+        let changed: BTreeSet<_> = serving
+            .iter()
+            .filter(|(_, candidate)| candidate.is_new)
+            .map(|(instance, _)| &instance.target)
+            .collect();
         for (instance, candidate) in serving {
-            let add_to = |pool: &mut Candidates| pool.add(place.distance(instance), Arc::clone(candidate));
+            let add_to =
+                |pool: &mut Candidates| pool.add(place.distance(instance), Arc::clone(candidate));
             add_to(if candidate.is_new { &mut pools.new } else { &mut pools.old });
             if has_round && !candidate.is_new {
-                add_to(if changed.contains(&instance.target) { &mut pools.paired } else { &mut pools.rest });
+                add_to(if changed.contains(&instance.target) {
+                    &mut pools.paired
+                } else {
+                    &mut pools.rest
+                });
             }
         }
         pools
@@ -61,8 +75,14 @@ impl Pools {
 
     /// Chooses an instance for a request that has failed at the addresses in `tried`.
     ///
-    /// The other release serves only if the wanted one has no instance at all, or as the last resort of a retry during a trial.
-    pub fn pick(&self, wanted: Wanted, tried: &[SocketAddr], now_ms: u64) -> Option<&Arc<Candidate>> {
+    /// The other release serves only if the wanted one has no instance at all, or as the last
+    /// resort of a retry during a trial.
+    pub fn pick(
+        &self,
+        wanted: Wanted,
+        tried: &[SocketAddr],
+        now_ms: u64,
+    ) -> Option<&Arc<Candidate>> {
         let Self { new, old, paired, rest, .. } = self;
         match wanted {
             Wanted::Preview => pick(&[new], tried, now_ms),

@@ -1,4 +1,5 @@
-//! Forwards one request: finds its service, chooses an instance, sends it, retries. Knows nothing of listeners.
+//! Forwards one request: finds its service, chooses an instance, sends it, retries. Knows nothing
+//! of listeners.
 
 use std::{
     borrow::Cow,
@@ -59,7 +60,8 @@ pub struct Proxy {
 #[derive(Debug, Clone)]
 pub struct Https {
     pub certificates: Arc<Certificates>,
-    /// The listeners with TLS to which requests for a host with a certificate are redirected, each with its pinned service and its port.
+    /// The listeners with TLS to which requests for a host with a certificate are redirected, each
+    /// with its pinned service and its port.
     pub redirects: Vec<(Option<Arc<ServiceKey>>, u16)>,
 }
 
@@ -75,8 +77,14 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    /// A connection from `peer` to a listener for `pinned`, or for any service. Holds `permit` until it ends.
-    pub fn new(peer: Peer, pinned: Option<Arc<ServiceKey>>, meters: Arc<Meters>, permit: OwnedSemaphorePermit) -> Self {
+    /// A connection from `peer` to a listener for `pinned`, or for any service. Holds `permit`
+    /// until it ends.
+    pub fn new(
+        peer: Peer,
+        pinned: Option<Arc<ServiceKey>>,
+        meters: Arc<Meters>,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
         meters.connections.fetch_add(1, Relaxed);
         Self { peer, is_uploading: Arc::default(), pinned, meters, _permit: permit }
     }
@@ -111,30 +119,45 @@ impl Refusal {
 
 impl Proxy {
     /// Answers one request of a client.
-    pub async fn answer(&self, mut request: Request<Incoming>, inbound: &Arc<Inbound>) -> ProxyResponse {
-        let mut line = self.access_log.as_ref().map(|_| Box::new(Line::begin(&request, inbound.peer.ip)));
+    pub async fn answer(
+        &self,
+        mut request: Request<Incoming>,
+        inbound: &Arc<Inbound>,
+    ) -> ProxyResponse {
+        let mut line =
+            self.access_log.as_ref().map(|_| Box::new(Line::begin(&request, inbound.peer.ip)));
         let (version, mut is_uploading) = (request.version(), !request.body().is_end_stream());
-        let (mut visitor, date) =
-            (Visitor::take_from(request.headers_mut()), conditional::take_date(&request.method().clone(), request.headers_mut()));
+        let (mut visitor, date) = (
+            Visitor::take_from(request.headers_mut()),
+            conditional::take_date(&request.method().clone(), request.headers_mut()),
+        );
         let answer = match self.own_answer(&request, inbound) {
             Some(answer) => Ok(answer),
             None => match self.outgoing(request, inbound).await {
                 Ok((service, mut outgoing, upgrade)) => {
                     if let Some(line) = &mut line {
-                        (line.client, line.service) =
-                            (headers::client_address(&outgoing.headers).unwrap_or(line.client), Some(service.key.clone()));
+                        (line.client, line.service) = (
+                            headers::client_address(&outgoing.headers).unwrap_or(line.client),
+                            Some(service.key.clone()),
+                        );
                     }
-                    let answer = self.forward(service, &mut outgoing, upgrade, &mut visitor, line.as_deref_mut()).await;
+                    let answer = self
+                        .forward(service, &mut outgoing, upgrade, &mut visitor, line.as_deref_mut())
+                        .await;
                     is_uploading = outgoing.body.upload().is_some_and(|upload| !upload.is_read());
                     answer
                 }
                 Err(refusal) => Err(refusal),
             },
         };
-        // After a request that the gateway finds malformed, what follows on the connection may not be a request of its own.
+        // After a request that the gateway finds malformed, what follows on the connection may not
+        // be a request of its own.
         let closes = is_uploading
             || answer.as_ref().is_err_and(|refusal| {
-                matches!(refusal.status, StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
+                matches!(
+                    refusal.status,
+                    StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE
+                )
             });
         let mut answer = answer.unwrap_or_else(|refusal| {
             self.meters.refused(refusal.status.as_u16());
@@ -142,7 +165,9 @@ impl Proxy {
         });
         if version != Version::HTTP_2 && answer.status() != StatusCode::SWITCHING_PROTOCOLS {
             inbound.is_uploading.store(is_uploading, Relaxed);
-            answer.headers_mut().extend(closes.then_some((header::CONNECTION, const { HeaderValue::from_static("close") })));
+            answer.headers_mut().extend(
+                closes.then_some((header::CONNECTION, const { HeaderValue::from_static("close") })),
+            );
         }
         date.inspect(|date| conditional::apply(date, &mut answer));
         visitor.amend(answer.headers_mut());
@@ -154,23 +179,42 @@ impl Proxy {
 
     /// The answer to the challenge of a certificate authority, or the redirect to HTTPS.
     fn own_answer(&self, request: &Request<Incoming>, inbound: &Inbound) -> Option<ProxyResponse> {
-        let (Https { certificates, redirects }, peer, path) = (&self.https, &inbound.peer, request.uri().path());
-        let redirect_port = redirects.iter().find(|(pinned, _)| *pinned == inbound.pinned).map(|(_, port)| *port);
-        let is_secure = peer.is_secure || self.trust_forwarded && headers::is_forwarded_https(request.headers());
-        // A service may answer the challenges of an order of its own, such as the one for a certificate file.
+        let (Https { certificates, redirects }, peer, path) =
+            (&self.https, &inbound.peer, request.uri().path());
+        let redirect_port =
+            redirects.iter().find(|(pinned, _)| *pinned == inbound.pinned).map(|(_, port)| *port);
+        let is_secure = peer.is_secure
+            || self.trust_forwarded && headers::is_forwarded_https(request.headers());
+        // A service may answer the challenges of an order of its own, such as the one for a
+        // certificate file.
         let is_challenge = path.starts_with(CHALLENGE_PATH);
         if !is_challenge && (is_secure || redirect_port.is_none()) {
             return None;
         }
         let host = peer.host_of(request).ok()??;
         if is_challenge {
-            return Some(text(StatusCode::OK, "application/octet-stream", certificates.challenge_answer(&host.name, path)?));
+            return Some(text(
+                StatusCode::OK,
+                "application/octet-stream",
+                certificates.challenge_answer(&host.name, path)?,
+            ));
         }
         certificates.of(&host.name)?;
-        let port = redirect_port.filter(|port| *port != 443).map(|port| format!(":{port}")).unwrap_or_default();
-        let rest = request.uri().path_and_query().map(PathAndQuery::as_str).filter(|rest| rest.starts_with('/')).unwrap_or("/");
+        let port = redirect_port
+            .filter(|port| *port != 443)
+            .map(|port| format!(":{port}"))
+            .unwrap_or_default();
+        let rest = request
+            .uri()
+            .path_and_query()
+            .map(PathAndQuery::as_str)
+            .filter(|rest| rest.starts_with('/'))
+            .unwrap_or("/");
         let mut answer = text(StatusCode::PERMANENT_REDIRECT, "text/plain", String::new());
-        answer.headers_mut().insert(header::LOCATION, format!("https://{}{port}{rest}", host.name).try_into().ok()?);
+        answer.headers_mut().insert(
+            header::LOCATION,
+            format!("https://{}{port}{rest}", host.name).try_into().ok()?,
+        );
         Some(answer)
     }
 
@@ -180,10 +224,9 @@ impl Proxy {
         mut request: Request<Incoming>,
         inbound: &Arc<Inbound>,
     ) -> Result<(Arc<LiveService>, Outgoing, Option<Upgrade>), Refusal> {
-        let host = inbound
-            .peer
-            .host_of(&request)
-            .map_err(|what| Refusal::new(StatusCode::BAD_REQUEST, format!("the request has {what}")))?;
+        let host = inbound.peer.host_of(&request).map_err(|what| {
+            Refusal::new(StatusCode::BAD_REQUEST, format!("the request has {what}"))
+        })?;
         if request.method() == Method::CONNECT {
             return Err(Refusal::new(
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -191,9 +234,13 @@ impl Proxy {
             ));
         }
         // hyper bounds only its buffer, which may hold more than it was asked to.
-        let header_bytes: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        let header_bytes: usize =
+            request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         if header_bytes as u64 > self.limits.header_bytes_max.0 {
-            return Err(Refusal::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the request's headers are too large"));
+            return Err(Refusal::new(
+                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+                "the request's headers are too large",
+            ));
         }
         if !headers::has_plain_framing(request.headers()) {
             let detail = "the request has a `Transfer-Encoding` other than one `chunked`, or a `Content-Length` besides";
@@ -212,7 +259,13 @@ impl Proxy {
         });
         let (mut parts, body) = request.into_parts();
         let is_grpc = parts.version == Version::HTTP_2 && headers::is_grpc(&parts.headers);
-        headers::prepare_request(&mut parts.headers, parts.version, &inbound.peer, host.as_deref(), self.trust_forwarded);
+        headers::prepare_request(
+            &mut parts.headers,
+            parts.version,
+            &inbound.peer,
+            host.as_deref(),
+            self.trust_forwarded,
+        );
         if let Some(upgrade) = &upgrade {
             parts.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
             parts.headers.insert(header::UPGRADE, upgrade.protocol.clone());
@@ -225,23 +278,39 @@ impl Proxy {
         }
         Ok((
             service,
-            Outgoing { method: parts.method, path, headers: parts.headers, body, is_grpc, has_host: host.is_some() },
+            Outgoing {
+                method: parts.method,
+                path,
+                headers: parts.headers,
+                body,
+                is_grpc,
+                has_host: host.is_some(),
+            },
             upgrade,
         ))
     }
 
-    fn service(&self, host: Option<&Host>, path: &str, inbound: &Inbound) -> Result<Arc<LiveService>, Refusal> {
+    fn service(
+        &self,
+        host: Option<&Host>,
+        path: &str,
+        inbound: &Inbound,
+    ) -> Result<Arc<LiveService>, Refusal> {
         let table = self.table.load();
         let wanted = inbound.pinned.as_deref().or_else(|| table.key_for(&host?.name, path));
         if let Some(service) = wanted.and_then(|key| table.service(key)) {
             return Ok(Arc::clone(service));
         }
         if table.state_version == StateVersion::default() {
-            let detail = "this gateway has no routes yet, it waits for a server; try again in a second";
+            let detail =
+                "this gateway has no routes yet, it waits for a server; try again in a second";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail));
         }
         Err(match wanted {
-            Some(key) => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("the service {key} is not deployed; deploy it")),
+            Some(key) => Refusal::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("the service {key} is not deployed; deploy it"),
+            ),
             None => Refusal::new(
                 StatusCode::NOT_FOUND,
                 unknown_host(host.map_or("", |host| host.name.as_str()), &table, &inbound.peer),
@@ -249,28 +318,45 @@ impl Proxy {
         })
     }
 
-    async fn body(&self, method: &Method, body: Incoming, length: Option<u64>) -> Result<OutgoingBody, Refusal> {
+    async fn body(
+        &self,
+        method: &Method,
+        body: Incoming,
+        length: Option<u64>,
+    ) -> Result<OutgoingBody, Refusal> {
         if body.is_end_stream() {
             return Ok(OutgoingBody::Empty);
         }
-        let is_buffered = method.is_idempotent() && length.is_some_and(|length| length <= self.limits.replay_body_max.0);
+        let is_buffered = method.is_idempotent()
+            && length.is_some_and(|length| length <= self.limits.replay_body_max.0);
         if !is_buffered {
-            return Ok(OutgoingBody::Streamed(ClientBody::new(body, self.limits.request_body_max.0, self.limits.idle())));
+            return Ok(OutgoingBody::Streamed(ClientBody::new(
+                body,
+                self.limits.request_body_max.0,
+                self.limits.idle(),
+            )));
         }
         match Box::pin(tokio::time::timeout(self.limits.idle(), body.collect())).await {
             Ok(Ok(collected)) => Ok(OutgoingBody::Buffered(collected.to_bytes())),
-            Ok(Err(_)) => Err(Refusal::new(StatusCode::BAD_REQUEST, BodyError::BrokenOff.to_string())),
-            Err(_) => Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, BodyError::Stalled.to_string())),
+            Ok(Err(_)) => {
+                Err(Refusal::new(StatusCode::BAD_REQUEST, BodyError::BrokenOff.to_string()))
+            }
+            Err(_) => {
+                Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, BodyError::Stalled.to_string()))
+            }
         }
     }
 
     fn too_long(&self) -> Refusal {
         let most = self.limits.request_body_max;
-        let detail = format!("the body is longer than {most}, the most that this gateway accepts; raise `request_body_max`");
+        let detail = format!(
+            "the body is longer than {most}, the most that this gateway accepts; raise `request_body_max`"
+        );
         Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
     }
 
-    /// Sends a request to one instance after another until one answers or another attempt is not safe.
+    /// Sends a request to one instance after another until one answers or another attempt is not
+    /// safe.
     async fn forward(
         &self,
         mut service: Arc<LiveService>,
@@ -281,20 +367,33 @@ impl Proxy {
     ) -> Result<ProxyResponse, Refusal> {
         let mut tried: Vec<SocketAddr> = Vec::new();
         service.budget.earn();
-        // By the table in force now: it may have changed while a body was read, or since the last attempt.
-        let (assignment, mut instance) = self.table.begin(&mut service, visitor, &outgoing.headers, &tried);
+        // By the table in force now: it may have changed while a body was read, or since the last
+        // attempt.
+        let (assignment, mut instance) =
+            self.table.begin(&mut service, visitor, &outgoing.headers, &tried);
         let wanted = assignment.wanted;
-        let mut tally =
-            Tally::new(assignment, instance.as_ref().map(|(candidate, _)| &**candidate), outgoing.body.upload().cloned());
+        let mut tally = Tally::new(
+            assignment,
+            instance.as_ref().map(|(candidate, _)| &**candidate),
+            outgoing.body.upload().cloned(),
+        );
         while let Some((candidate, in_flight)) = instance {
             let now = Instant::now();
             tally.begin(Arc::clone(&candidate), now.into_std());
             if let Some(line) = &mut line {
-                (line.release, line.instance) = (Some((*candidate.release).clone()), Some(candidate.endpoint.address));
+                (line.release, line.instance) =
+                    (Some((*candidate.release).clone()), Some(candidate.endpoint.address));
             }
             let failure = match self.upstream.send(&candidate.endpoint, outgoing, now).await {
-                Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS && upgrade.is_none() => Failure::Garbled,
-                Ok(response) => return Ok(self.pass_on(response, &candidate, in_flight, tally, upgrade)),
+                Ok(response)
+                    if response.status() == StatusCode::SWITCHING_PROTOCOLS
+                        && upgrade.is_none() =>
+                {
+                    Failure::Garbled
+                }
+                Ok(response) => {
+                    return Ok(self.pass_on(response, &candidate, in_flight, tally, upgrade));
+                }
                 Err(failure) => failure,
             };
             drop(in_flight);
@@ -315,7 +414,9 @@ impl Proxy {
         let key = &service.key;
         let detail = match wanted {
             Wanted::Preview => {
-                format!("the new release of {key} has no instance to preview yet; try again once its first wave is healthy")
+                format!(
+                    "the new release of {key} has no instance to preview yet; try again once its first wave is healthy"
+                )
             }
             _ => format!("no instance of {key} is serving; try again in a second"),
         };
@@ -341,14 +442,17 @@ impl Proxy {
         }
 
         let upgrade = upgrade.filter(|_| status == StatusCode::SWITCHING_PROTOCOLS);
-        let protocol = upgrade.as_ref().and_then(|_| response.headers().get(header::UPGRADE).cloned());
+        let protocol =
+            upgrade.as_ref().and_then(|_| response.headers().get(header::UPGRADE).cloned());
         headers::strip_hop_by_hop(response.headers_mut());
         *response.version_mut() = Version::HTTP_11;
         let Some(Upgrade { client_side, inbound, .. }) = upgrade else {
-            return response.map(|body| ResponseBody::passed(body, self.limits.idle(), tally, in_flight));
+            return response
+                .map(|body| ResponseBody::passed(body, self.limits.idle(), tally, in_flight));
         };
         let instance_side = hyper::upgrade::on(&mut response);
-        let tunnel = upgrade::tunnel(client_side, instance_side, self.limits.idle(), (in_flight, inbound));
+        let tunnel =
+            upgrade::tunnel(client_side, instance_side, self.limits.idle(), (in_flight, inbound));
         self.tunnels.spawn(tunnel);
         let fields = response.headers_mut();
         fields.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
@@ -365,31 +469,49 @@ impl Proxy {
             (Failure::Client, Some(BodyError::Stalled)) => {
                 Refusal::new(StatusCode::REQUEST_TIMEOUT, BodyError::Stalled.to_string())
             }
-            (Failure::Client, _) => Refusal::new(StatusCode::BAD_REQUEST, BodyError::BrokenOff.to_string()),
+            (Failure::Client, _) => {
+                Refusal::new(StatusCode::BAD_REQUEST, BodyError::BrokenOff.to_string())
+            }
             (Failure::NotConnected, _) => {
-                let detail = format!("no instance of {key} could be reached and nothing was sent; try again in a second");
+                let detail = format!(
+                    "no instance of {key} could be reached and nothing was sent; try again in a second"
+                );
                 Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail)
             }
             (Failure::TimedOut, _) => {
                 let limit = self.limits.response_timeout;
-                Refusal::new(StatusCode::GATEWAY_TIMEOUT, format!("the instance of {key} did not answer within {limit}"))
+                Refusal::new(
+                    StatusCode::GATEWAY_TIMEOUT,
+                    format!("the instance of {key} did not answer within {limit}"),
+                )
             }
             (Failure::Reset, _) => {
-                let detail =
-                    format!("the instance of {key} closed the connection before answering; the request may have had an effect");
+                let detail = format!(
+                    "the instance of {key} closed the connection before answering; the request may have had an effect"
+                );
                 Refusal::new(StatusCode::BAD_GATEWAY, detail)
             }
-            (Failure::Garbled, _) => {
-                Refusal::new(StatusCode::BAD_GATEWAY, format!("the instance of {key} answered with invalid HTTP"))
-            }
+            (Failure::Garbled, _) => Refusal::new(
+                StatusCode::BAD_GATEWAY,
+                format!("the instance of {key} answered with invalid HTTP"),
+            ),
         }
     }
 }
 
-/// Counts an attempt without an answer against its instance and its release, unless the client is to blame.
-fn count_failure(service: &LiveService, candidate: &Candidate, failure: Failure, is_grpc: bool, tally: &mut Tally) {
-    // Any client can call its request gRPC. An instance that has not answered yet is taken to speak what the others do.
-    let others_speak_http1 = || service.pools.iter().any(|other| other.endpoint.speaks_only_http1() == Some(true));
+/// Counts an attempt without an answer against its instance and its release, unless the client is
+/// to blame.
+fn count_failure(
+    service: &LiveService,
+    candidate: &Candidate,
+    failure: Failure,
+    is_grpc: bool,
+    tally: &mut Tally,
+) {
+    // Any client can call its request gRPC. An instance that has not answered yet is taken to speak
+    // what the others do.
+    let others_speak_http1 =
+        || service.pools.iter().any(|other| other.endpoint.speaks_only_http1() == Some(true));
     let is_wrong_protocol = is_grpc
         && matches!(failure, Failure::Reset | Failure::Garbled)
         && candidate.endpoint.speaks_only_http1().unwrap_or_else(others_speak_http1);
@@ -403,11 +525,14 @@ fn count_failure(service: &LiveService, candidate: &Candidate, failure: Failure,
     }
 }
 
-/// The same words whether or not the cluster has such a service. Only a developer's own gateway lists its hosts, and only to that machine.
+/// The same words whether or not the cluster has such a service. Only a developer's own gateway
+/// lists its hosts, and only to that machine.
 fn unknown_host(host: &str, table: &LiveTable, peer: &Peer) -> String {
     match table.examples.as_ref().filter(|_| peer.ip.is_loopback()) {
         Some(known) if known.is_empty() => {
-            format!("no service has the host {host}; known: none, nothing is deployed in its environments")
+            format!(
+                "no service has the host {host}; known: none, nothing is deployed in its environments"
+            )
         }
         Some(known) => format!("no service has the host {host}; known: {}", known.join(", ")),
         None => format!("no service has the host {host}, or this path of it"),

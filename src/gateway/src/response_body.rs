@@ -1,5 +1,5 @@
-//! The body of an answer: the gateway's own, or an instance's, which may stall only so long and keeps its request in flight.
-//! Knows nothing of routes or retries.
+//! The body of an answer: the gateway's own, or an instance's, which may stall only so long and
+//! keeps its request in flight. Knows nothing of routes or retries.
 
 use std::{
     pin::Pin,
@@ -37,7 +37,12 @@ pub struct Passed {
 impl ResponseBody {
     /// Passes on an instance's body; `in_flight` ends with it.
     pub fn passed(body: Incoming, idle_limit: Duration, tally: Tally, in_flight: InFlight) -> Self {
-        Self::Passed(Box::new(Passed { body, idle: Idle::new(idle_limit), tally, _in_flight: in_flight }))
+        Self::Passed(Box::new(Passed {
+            body,
+            idle: Idle::new(idle_limit),
+            tally,
+            _in_flight: in_flight,
+        }))
     }
 }
 
@@ -45,9 +50,14 @@ impl Body for ResponseBody {
     type Data = Bytes;
     type Error = BoxError;
 
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let passed = match self.get_mut() {
-            Self::Own(bytes) => return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
+            Self::Own(bytes) => {
+                return Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))));
+            }
             Self::Passed(passed) => passed,
         };
         let Poll::Ready(next) = Pin::new(&mut passed.body).poll_frame(cx) else {
@@ -71,7 +81,9 @@ impl Body for ResponseBody {
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Own(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
+            Self::Own(bytes) => {
+                SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
+            }
             Self::Passed(passed) => passed.body.size_hint(),
         }
     }

@@ -1,7 +1,8 @@
-//! When a request may be sent again: when the first attempt cannot have had an effect or the request is idempotent, and within a
-//! budget. Knows nothing of connections.
+//! When a request may be sent again: when the first attempt cannot have had an effect or the
+//! request is idempotent, and within a budget. Knows nothing of connections.
 //!
-//! Safe and idempotent methods: RFC 9110, 9.2. The budget is Finagle's and linkerd's: a share of the requests, plus a floor.
+//! Safe and idempotent methods: RFC 9110, 9.2. The budget is Finagle's and linkerd's: a share of
+//! the requests, plus a floor.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -44,7 +45,8 @@ pub fn may_retry(failure: Failure, method: &Method, body: BodyLeft) -> bool {
 const PER_REQUEST: i64 = 200;
 /// Each second allows this much besides, in thousandths: 10 retries.
 const PER_SECOND: i64 = 10_000;
-/// The most that accumulates, in thousandths: 1,000 retries. More would allow a retry storm after a quiet time.
+/// The most that accumulates, in thousandths: 1,000 retries. More would allow a retry storm after a
+/// quiet time.
 const SAVED_MAX: i64 = 1_000_000;
 
 /// Retries that a service has left, so that retries do not multiply the load of a failing service.
@@ -71,12 +73,16 @@ impl RetryBudget {
     pub fn spend(&self, now_ms: u64) -> bool {
         let refilled_ms = self.refilled_ms.load(Relaxed);
         let passed_ms = now_ms.saturating_sub(refilled_ms);
-        if passed_ms > 0 && self.refilled_ms.compare_exchange(refilled_ms, now_ms, Relaxed, Relaxed).is_ok() {
+        if passed_ms > 0
+            && self.refilled_ms.compare_exchange(refilled_ms, now_ms, Relaxed, Relaxed).is_ok()
+        {
             let come = (passed_ms.min(1_000_000) as i64 * PER_SECOND / 1000).min(10 * PER_SECOND);
             self.saved.fetch_add(come, Relaxed);
             self.saved.fetch_min(SAVED_MAX, Relaxed);
         }
-        self.saved.fetch_update(Relaxed, Relaxed, |saved| (saved >= 1000).then_some(saved - 1000)).is_ok()
+        self.saved
+            .fetch_update(Relaxed, Relaxed, |saved| (saved >= 1000).then_some(saved - 1000))
+            .is_ok()
     }
 }
 
@@ -91,7 +97,9 @@ mod tests {
         assert!(!may_retry(NotConnected, &Method::POST, Spent));
         assert!(!may_retry(Reset, &Method::POST, Whole));
         assert!(!may_retry(Reset, &Method::PATCH, Whole));
-        for method in [Method::GET, Method::HEAD, Method::OPTIONS, Method::PUT, Method::DELETE, Method::TRACE] {
+        for method in
+            [Method::GET, Method::HEAD, Method::OPTIONS, Method::PUT, Method::DELETE, Method::TRACE]
+        {
             assert!(may_retry(Reset, &method, Whole));
             assert!(!may_retry(Reset, &method, Spent));
             assert!(!may_retry(TimedOut, &method, Whole));

@@ -1,5 +1,6 @@
-//! The connection to one server, from which routes come and to which measurements go. When it breaks, the gateway keeps routing by the
-//! last table and tries another server. Knows nothing of requests.
+//! The connection to one server, from which routes come and to which measurements go. When it
+//! breaks, the gateway keeps routing by the last table and tries another server. Knows nothing of
+//! requests.
 
 mod reports;
 mod updates;
@@ -70,8 +71,8 @@ pub struct Identity {
     pub serves: ServedServices,
 }
 
-/// Keeps a session with one of the servers until `stop`, trying them in turn with growing waits. `saved` follows the state version of the table
-/// on the disk.
+/// Keeps a session with one of the servers until `stop`, trying them in turn with growing waits.
+/// `saved` follows the state version of the table on the disk.
 pub async fn keep(
     servers: Servers,
     identity: Identity,
@@ -119,13 +120,15 @@ fn wait_after(error: &SessionEnd, failures: u32, is_only_server: bool) -> Durati
     }
 }
 
-/// Full jitter (Brooker, *Exponential Backoff and Jitter*, 2015), so that gateways do not reconnect all at once.
+/// Full jitter (Brooker, *Exponential Backoff and Jitter*, 2015), so that gateways do not reconnect
+/// all at once.
 fn backoff(failures: u32) -> Duration {
     let most = BACKOFF_BASE.saturating_mul(1 << failures.min(16)).min(BACKOFF_MAX);
     most.mul_f64(fastrand::f64().max(0.05))
 }
 
-/// Runs a session from connecting to its end, which is always an error. `is_useful` is set when the server sent a valid message.
+/// Runs a session from connecting to its end, which is always an error. `is_useful` is set when the
+/// server sent a valid message.
 async fn one_session(
     servers: &Servers,
     identity: &Identity,
@@ -155,7 +158,8 @@ async fn one_session(
     tracing::info!(%server, %state_version, "session opened");
 
     let mut updates = Updates::new(table.clone());
-    let [mut heartbeat, mut trials, mut recent] = [HEARTBEAT_EVERY, TRIALS_EVERY, RECENT_EVERY].map(every);
+    let [mut heartbeat, mut trials, mut recent] =
+        [HEARTBEAT_EVERY, TRIALS_EVERY, RECENT_EVERY].map(every);
     // A fuse may have blown while there was no session.
     trials.reset_immediately();
     loop {
@@ -199,14 +203,24 @@ fn every(period: Millis) -> Interval {
 }
 
 /// Obeys a message, and returns the answer to it.
-async fn take(message: ServerToGateway, updates: &mut Updates, server: &str) -> Result<Option<GatewayToServer>, SessionEnd> {
+async fn take(
+    message: ServerToGateway,
+    updates: &mut Updates,
+    server: &str,
+) -> Result<Option<GatewayToServer>, SessionEnd> {
     match message {
         ServerToGateway::Heartbeat => Ok(None),
-        ServerToGateway::Busy { retry_after } => Err(SessionError::Busy { server: server.to_owned(), retry_after }.into()),
-        ServerToGateway::Refused(refusal) => Err(SessionEnd::Refused { server: server.to_owned(), refusal }),
+        ServerToGateway::Busy { retry_after } => {
+            Err(SessionError::Busy { server: server.to_owned(), retry_after }.into())
+        }
+        ServerToGateway::Refused(refusal) => {
+            Err(SessionEnd::Refused { server: server.to_owned(), refusal })
+        }
         ServerToGateway::Routes(frame) => match updates.take(frame).await {
             Ok(Applied::Incomplete) => Ok(None),
-            Ok(Applied::Complete(state_version)) => Ok(Some(GatewayToServer::Routed { state_version })),
+            Ok(Applied::Complete(state_version)) => {
+                Ok(Some(GatewayToServer::Routed { state_version }))
+            }
             Ok(Applied::SnapshotWanted(error)) => {
                 tracing::warn!(%server, %error, "update does not fit, asking for all routes");
                 Ok(Some(GatewayToServer::SnapshotWanted))
@@ -226,14 +240,23 @@ mod tests {
             assert!(backoff(failures) <= BACKOFF_MAX);
             assert!(backoff(failures) >= Duration::from_millis(10));
         }
-        assert_ne!((0..8).map(|_| backoff(9)).collect::<Vec<_>>(), (0..8).map(|_| backoff(9)).collect::<Vec<_>>());
+        assert_ne!(
+            (0..8).map(|_| backoff(9)).collect::<Vec<_>>(),
+            (0..8).map(|_| backoff(9)).collect::<Vec<_>>()
+        );
     }
 
     #[test]
     fn busy_server_is_left_for_as_long_as_it_asks_unless_there_is_another() {
-        let busy = |seconds| SessionError::Busy { server: "a".into(), retry_after: Millis::from_secs(seconds) }.into();
+        let busy = |seconds| {
+            SessionError::Busy { server: "a".into(), retry_after: Millis::from_secs(seconds) }
+                .into()
+        };
         assert!(wait_after(&busy(20), 0, true) >= Duration::from_secs(20));
-        assert!(wait_after(&busy(100_000), 0, true) <= BUSY_MAX * 2, "a server cannot keep a gateway away for good");
+        assert!(
+            wait_after(&busy(100_000), 0, true) <= BUSY_MAX * 2,
+            "a server cannot keep a gateway away for good"
+        );
         assert!(wait_after(&busy(20), 0, false) <= BACKOFF_BASE);
     }
 }

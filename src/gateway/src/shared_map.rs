@@ -1,5 +1,5 @@
-//! A map whose copies share their entries: a copy, and a change of it, cost little however many entries there are. Knows nothing of what is in
-//! it.
+//! A map whose copies share their entries: a copy, and a change of it, cost little however many
+//! entries there are. Knows nothing of what is in it.
 
 use std::{
     borrow::Borrow,
@@ -64,7 +64,14 @@ mod tests {
         let mut copy = map.clone();
         copy.set(&7, Some(8));
         assert_eq!((map.get(&7), copy.get(&7), copy.get(&5000)), (Some(&7), Some(&8), None));
-        assert_eq!(map.parts.iter().zip(&copy.parts).filter(|(one, other)| !Arc::ptr_eq(one, other)).count(), 1);
+        assert_eq!(
+            map.parts
+                .iter()
+                .zip(&copy.parts)
+                .filter(|(one, other)| !Arc::ptr_eq(one, other))
+                .count(),
+            1
+        );
         copy.set(&7, None);
         assert_eq!((copy.get(&7), map.values().count(), copy.values().count()), (None, 5000, 4999));
     }

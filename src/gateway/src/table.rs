@@ -1,5 +1,5 @@
-//! The table that a gateway routes by, made quick to look up and swapped as a whole. Knows nothing of connections; the rules
-//! of which table may replace which are `swell_model::routing::update`'s.
+//! The table that a gateway routes by, made quick to look up and swapped as a whole. Knows nothing
+//! of connections; the rules of which table may replace which are `swell_model::routing::update`'s.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -66,7 +66,9 @@ pub struct Assignment {
 
 impl LiveService {
     fn assign(&self, visitor: &mut Visitor, headers: &HeaderMap) -> Assignment {
-        let Some(trial) = &self.trial else { return Assignment { wanted: self.pools.settled(), judged: None } };
+        let Some(trial) = &self.trial else {
+            return Assignment { wanted: self.pools.settled(), judged: None };
+        };
         let (wanted, user) = trial.assign(visitor, headers);
         Assignment { wanted, judged: user.map(|user| (Arc::clone(trial), user)) }
     }
@@ -77,13 +79,15 @@ impl LiveService {
 pub struct LiveTable {
     pub state_version: StateVersion,
     pub hash: RoutesHash,
-    /// The first hosts that are served, and `…` if there are more than [`EXAMPLES_MAX`]. None unless it serves all environments, as for `swell dev`.
+    /// The first hosts that are served, and `…` if there are more than [`EXAMPLES_MAX`]. None
+    /// unless it serves all environments, as for `swell dev`.
     pub examples: Option<Vec<String>>,
     by_key: SharedMap<ServiceKey, Arc<LiveService>>,
     trials: SharedMap<ServiceKey, Arc<LiveTrial>>,
     hosts: Arc<Hosts>,
-    /// Only the services that `hosts` serves under their prefix. Names with dots let several have the same. The first is served: the one
-    /// with the shortest name, so that no pipeline file takes a host from another by what it calls a service.
+    /// Only the services that `hosts` serves under their prefix. Names with dots let several have
+    /// the same. The first is served: the one with the shortest name, so that no pipeline file
+    /// takes a host from another by what it calls a service.
     by_prefix: SharedMap<String, Vec<ServiceKey>>,
 }
 
@@ -93,10 +97,12 @@ impl LiveTable {
         self.by_key.get(key)
     }
 
-    /// Looks up the service of a host (lower case, without port) and a path: by configured host names first, then by
-    /// [`ServiceKey::host_prefix`].
+    /// Looks up the service of a host (lower case, without port) and a path: by configured host
+    /// names first, then by [`ServiceKey::host_prefix`].
     pub fn key_for(&self, host: &str, path: &str) -> Option<&ServiceKey> {
-        self.hosts.service_of(host, path).or_else(|| host_candidates(host).find_map(|name| self.by_prefix.get(name)?.first()))
+        self.hosts
+            .service_of(host, path)
+            .or_else(|| host_candidates(host).find_map(|name| self.by_prefix.get(name)?.first()))
     }
 
     /// Whether any path of `host` leads to a service.
@@ -116,11 +122,14 @@ impl LiveTable {
 
     /// Replaces a service, or removes it. Returns whether a host came or went with it.
     fn set(&mut self, key: &ServiceKey, service: Option<Arc<LiveService>>) -> bool {
-        let changes_hosts = self.hosts.serves_prefix_of(key) && self.by_key.get(key).is_some() != service.is_some();
+        let changes_hosts =
+            self.hosts.serves_prefix_of(key) && self.by_key.get(key).is_some() != service.is_some();
         if changes_hosts {
             let prefix = key.host_prefix();
-            let others = self.by_prefix.get(&prefix).into_iter().flatten().filter(|other| *other != key);
-            let mut keys: Vec<ServiceKey> = others.chain(service.is_some().then_some(key)).cloned().collect();
+            let others =
+                self.by_prefix.get(&prefix).into_iter().flatten().filter(|other| *other != key);
+            let mut keys: Vec<ServiceKey> =
+                others.chain(service.is_some().then_some(key)).cloned().collect();
             keys.sort_by_key(|key| (key.service.as_str().len(), key.pipeline.as_str().len()));
             self.by_prefix.set(&prefix, (!keys.is_empty()).then_some(keys));
         }
@@ -170,14 +179,19 @@ impl TableHandle {
     /// An empty table of the default state version, for a gateway at `place` that serves `hosts`.
     pub fn new(place: Place, hosts: Hosts, meters: Arc<Meters>) -> Self {
         let examples = examples(&hosts, &RouteTable::default());
-        let live = ArcSwap::from_pointee(LiveTable { examples, hosts: Arc::new(hosts), ..LiveTable::default() });
+        let live = ArcSwap::from_pointee(LiveTable {
+            examples,
+            hosts: Arc::new(hosts),
+            ..LiveTable::default()
+        });
         let (state_version, _) = watch::channel(StateVersion::default());
         Self(Arc::new(Shared { live, place, meters, source: Mutex::default(), state_version }))
     }
 
-    /// Puts the table after `update`, which is complete, in force at once for every request that has not been given to an instance
-    /// yet. Requests in flight keep their instance. Takes about a microsecond for each instance of the services that changed, however
-    /// many others there are: with thousands, call it where blocking is allowed.
+    /// Puts the table after `update`, which is complete, in force at once for every request that
+    /// has not been given to an instance yet. Requests in flight keep their instance. Takes about a
+    /// microsecond for each instance of the services that changed, however many others there are:
+    /// with thousands, call it where blocking is allowed.
     ///
     /// # Errors
     /// When the update does not fit the table in force, which stays.
@@ -190,7 +204,8 @@ impl TableHandle {
         let mut has_other_hosts = false;
         for key in &changed {
             let route = source.routes.services().get(key).map(Arc::clone);
-            let service = route.map(|route| self.compile(key, &route, live.service(key), &mut source.endpoints));
+            let service = route
+                .map(|route| self.compile(key, &route, live.service(key), &mut source.endpoints));
             has_other_hosts |= live.set(key, service);
         }
         (live.state_version, live.hash) = (source.routes.state_version, source.routes.hash());
@@ -199,7 +214,10 @@ impl TableHandle {
         }
         let state_version = live.state_version;
         self.0.live.store(Arc::new(live));
-        changed.iter().filter_map(|key| before.service(key)).for_each(|service| service.is_replaced.store(true, SeqCst));
+        changed
+            .iter()
+            .filter_map(|key| before.service(key))
+            .for_each(|service| service.is_replaced.store(true, SeqCst));
         drop(before);
         source.note_unsaved(changed, is_whole);
         source.forget_unused(&self.0.meters);
@@ -224,12 +242,13 @@ impl TableHandle {
     /// The same, to be saved: [`TableHandle::changes_to_save`] begins with it.
     pub fn routes_to_save(&self) -> RouteTable {
         let mut source = self.source();
-        source.unsaved = Some(Unsaved { since: source.routes.state_version, services: BTreeSet::new() });
+        source.unsaved =
+            Some(Unsaved { since: source.routes.state_version, services: BTreeSet::new() });
         source.routes.clone()
     }
 
-    /// What changed since the last call of this or of [`TableHandle::routes_to_save`]. `None` before the first of that, and after a whole
-    /// table came.
+    /// What changed since the last call of this or of [`TableHandle::routes_to_save`]. `None`
+    /// before the first of that, and after a whole table came.
     pub fn changes_to_save(&self) -> Option<RouteUpdate> {
         let mut source = self.source();
         let Unsaved { since, services } = source.unsaved.take()?;
@@ -237,7 +256,9 @@ impl TableHandle {
         source.unsaved = Some(Unsaved { since: to, services: BTreeSet::new() });
         let (present, removed): (BTreeSet<_>, _) =
             services.into_iter().partition(|key| source.routes.services().contains_key(key));
-        let route = |key: ServiceKey| source.routes.services().get(&key).map(|route| (key, Arc::clone(route)));
+        let route = |key: ServiceKey| {
+            source.routes.services().get(&key).map(|route| (key, Arc::clone(route)))
+        };
         let services = present.into_iter().filter_map(route).collect();
         let hash = source.routes.hash();
         Some(RouteUpdate { from: Some(since), to, hash, services, removed, more: false })
@@ -262,11 +283,13 @@ impl TableHandle {
         &self.0.meters
     }
 
-    /// Assigns a request by the table in force, chooses an instance, and counts the request there from now on. There is no instance when
-    /// the service is gone or none may serve the request. `service` is brought up to date.
+    /// Assigns a request by the table in force, chooses an instance, and counts the request there
+    /// from now on. There is no instance when the service is gone or none may serve the request.
+    /// `service` is brought up to date.
     ///
-    /// A caller that applies a table without an instance and then sees [`Endpoint::in_flight`] at zero there may rely on no request
-    /// coming any more: one that chose by the former table is counted before it looks for a newer one, and then chooses again.
+    /// A caller that applies a table without an instance and then sees [`Endpoint::in_flight`] at
+    /// zero there may rely on no request coming any more: one that chose by the former table is
+    /// counted before it looks for a newer one, and then chooses again.
     pub fn begin(
         &self,
         service: &mut Arc<LiveService>,
@@ -277,7 +300,8 @@ impl TableHandle {
         loop {
             let assignment = service.assign(visitor, headers);
             let candidate = service.pools.pick(assignment.wanted, tried, now_ms());
-            let instance = candidate.map(|candidate| (Arc::clone(candidate), candidate.endpoint.begin()));
+            let instance =
+                candidate.map(|candidate| (Arc::clone(candidate), candidate.endpoint.begin()));
             if !service.is_replaced.load(SeqCst) {
                 return (assignment, instance);
             }
@@ -293,7 +317,11 @@ impl TableHandle {
     pub fn in_flight(&self, address: SocketAddr) -> usize {
         let source = self.source();
         std::sync::atomic::fence(SeqCst);
-        source.endpoints.get(&address).and_then(|(endpoint, _)| endpoint.upgrade()).map_or(0, |endpoint| endpoint.in_flight())
+        source
+            .endpoints
+            .get(&address)
+            .and_then(|(endpoint, _)| endpoint.upgrade())
+            .map_or(0, |endpoint| endpoint.in_flight())
     }
 
     /// Follows the state version of the table in force.
@@ -317,7 +345,9 @@ impl TableHandle {
             key: key.clone(),
             pools: self.pools(key, route, endpoints),
             weight: split.map(|split| (split.new.clone(), split.at_gateway(region).shares.weight)),
-            trial: split.and_then(|split| LiveTrial::of(key, split, region, earlier_trial, &self.0.meters)).map(Arc::new),
+            trial: split
+                .and_then(|split| LiveTrial::of(key, split, region, earlier_trial, &self.0.meters))
+                .map(Arc::new),
             budget,
             is_replaced: AtomicBool::new(false),
         })
@@ -328,13 +358,24 @@ impl TableHandle {
         for (release, instances) in &route.releases {
             let is_new = route.split.as_ref().is_some_and(|split| split.new == *release);
             let (meter, shared) = (self.0.meters.of(key, release), Arc::new(release.clone()));
-            for instance in instances.iter().filter(|instance| instance.state == InstanceState::Serving) {
+            for instance in
+                instances.iter().filter(|instance| instance.state == InstanceState::Serving)
+            {
                 let Some(endpoint) = endpoint_at(instance.address, release, endpoints) else {
                     tracing::warn!(target_name = %instance.target, address = %instance.address, "instance left out, its address cannot be in a URI");
                     continue;
                 };
                 let (release, meter) = (Arc::clone(&shared), Arc::clone(&meter));
-                serving.push((instance, Arc::new(Candidate { release, endpoint, meter, is_lost: instance.is_lost, is_new })));
+                serving.push((
+                    instance,
+                    Arc::new(Candidate {
+                        release,
+                        endpoint,
+                        meter,
+                        is_lost: instance.is_lost,
+                        is_new,
+                    }),
+                ));
             }
         }
         Pools::new(&serving, route.split.as_deref(), &self.0.place)
@@ -349,7 +390,8 @@ impl Source {
         }
     }
 
-    /// Removes endpoints without an instance and releases without requests: seldom, since all of them are looked through.
+    /// Removes endpoints without an instance and releases without requests: seldom, since all of
+    /// them are looked through.
     fn forget_unused(&mut self, meters: &Meters) {
         if self.endpoints.len() > self.endpoints_max {
             self.endpoints.retain(|_, (endpoint, _)| endpoint.strong_count() > 0);
@@ -365,7 +407,11 @@ impl Source {
 
 /// Returns the host names of some services, for answers to requests for unknown ones.
 fn examples(hosts: &Hosts, routes: &RouteTable) -> Option<Vec<String>> {
-    let prefixes = routes.services().keys().filter(|key| hosts.serves_prefix_of(key)).map(ServiceKey::host_prefix);
+    let prefixes = routes
+        .services()
+        .keys()
+        .filter(|key| hosts.serves_prefix_of(key))
+        .map(ServiceKey::host_prefix);
     let mut served = hosts.named.keys().cloned().chain(prefixes);
     let mut examples: Vec<String> = served.by_ref().take(EXAMPLES_MAX).collect();
     examples.extend(served.next().map(|_| "…".to_owned()));
@@ -375,7 +421,11 @@ fn examples(hosts: &Hosts, routes: &RouteTable) -> Option<Vec<String>> {
 /// By address, with the release last seen there: another release gets a clean record.
 type Endpoints = HashMap<SocketAddr, (Weak<Endpoint>, ReleaseId)>;
 
-fn endpoint_at(address: SocketAddr, release: &ReleaseId, endpoints: &mut Endpoints) -> Option<Arc<Endpoint>> {
+fn endpoint_at(
+    address: SocketAddr,
+    release: &ReleaseId,
+    endpoints: &mut Endpoints,
+) -> Option<Arc<Endpoint>> {
     if let Some((known, seen)) = endpoints.get_mut(&address)
         && let Some(endpoint) = known.upgrade()
     {

@@ -1,5 +1,6 @@
-//! The last table on disk, so that a gateway serves after a restart without any server: one file with a whole table, and one with what changed
-//! since. So a change costs what it is about, however large the table is. Blocking; knows nothing of serving.
+//! The last table on disk, so that a gateway serves after a restart without any server: one file
+//! with a whole table, and one with what changed since. So a change costs what it is about, however
+//! large the table is. Blocking; knows nothing of serving.
 
 use std::{
     fs,
@@ -40,10 +41,13 @@ pub struct SavedTable {
 /// # Errors
 /// When the file cannot be read or is damaged. It is left as it is until the next table is saved.
 pub fn load(path: &Path) -> Result<Option<SavedTable>, Error> {
-    let Some(mut saved) = checksummed_file::load::<SavedTable>(path, MAGIC)? else { return Ok(None) };
+    let Some(mut saved) = checksummed_file::load::<SavedTable>(path, MAGIC)? else {
+        return Ok(None);
+    };
     for update in value_log::load::<RouteUpdate>(&changes_path(path))? {
         match saved.table.update(update) {
-            // The gateway was killed after it wrote the whole table, and before it began to write changes of that.
+            // The gateway was killed after it wrote the whole table, and before it began to write
+            // changes of that.
             Ok(_) | Err(UpdateError::Outdated { .. }) => {}
             Err(error) => {
                 tracing::warn!(%error, "saved changes of routes left out");
@@ -71,7 +75,8 @@ pub struct TableFile {
 #[derive(Debug)]
 struct Changes {
     log: ValueLog,
-    /// Size at which the whole table is written again: its own, so that a byte is written twice at most.
+    /// Size at which the whole table is written again: its own, so that a byte is written twice at
+    /// most.
     bytes_max: u64,
 }
 
@@ -81,13 +86,16 @@ impl TableFile {
         Self { path, gateway, changes: None }
     }
 
-    /// Saves the routes in force, so that after a crash at any moment they or the former ones are there. Returns their state version.
+    /// Saves the routes in force, so that after a crash at any moment they or the former ones are
+    /// there. Returns their state version.
     ///
     /// # Errors
     /// When a file cannot be written; the former routes are still there.
     pub fn save(&mut self, table: &TableHandle) -> Result<StateVersion, Error> {
         let changes = self.changes.take().filter(|changes| changes.log.bytes() < changes.bytes_max);
-        if let Some((mut changes, update)) = changes.and_then(|changes| Some((changes, table.changes_to_save()?))) {
+        if let Some((mut changes, update)) =
+            changes.and_then(|changes| Some((changes, table.changes_to_save()?)))
+        {
             changes.log.append(&update)?;
             self.changes = Some(changes);
             return Ok(update.to);
@@ -111,7 +119,8 @@ mod tests {
 
     /// Changes the port of one service.
     fn change(handle: &TableHandle, port: u16) {
-        let (key, changed) = route("shop/prod/web-7", vec![instance(([127, 0, 0, 1], port).into(), "a")]);
+        let (key, changed) =
+            route("shop/prod/web-7", vec![instance(([127, 0, 0, 1], port).into(), "a")]);
         let (mut after, from) = (handle.routes(), handle.state_version());
         after.insert(key.clone(), Arc::clone(&changed));
         let update = RouteUpdate::snapshot(&table(from.index + 1, vec![(key, changed)]));
@@ -124,7 +133,12 @@ mod tests {
         let path = folder.path().join("state/routes");
         assert!(load(&path).unwrap().is_none());
         let handle = TableHandle::new(Default::default(), Default::default(), Arc::default());
-        let service = |number| route(&format!("shop/prod/web-{number}"), vec![instance(([127, 0, 0, 1], 9).into(), "a")]);
+        let service = |number| {
+            route(
+                &format!("shop/prod/web-{number}"),
+                vec![instance(([127, 0, 0, 1], 9).into(), "a")],
+            )
+        };
         handle.apply(&table(1, (0..500).map(service).collect())).unwrap();
         let mut file = TableFile::new(path.clone(), GatewayId("7".into()));
         assert_eq!(file.save(&handle).unwrap(), handle.state_version());
@@ -132,7 +146,10 @@ mod tests {
         for port in 10..20 {
             change(&handle, port);
             assert_eq!(file.save(&handle).unwrap(), handle.state_version());
-            assert_eq!(load(&path).unwrap(), Some(SavedTable { gateway: GatewayId("7".into()), table: handle.routes() }));
+            assert_eq!(
+                load(&path).unwrap(),
+                Some(SavedTable { gateway: GatewayId("7".into()), table: handle.routes() })
+            );
         }
         assert!(fs::read(&path).unwrap() == whole, "the table was written again");
         assert!(fs::metadata(changes_path(&path)).unwrap().len() < whole.len() as u64 / 10);
@@ -141,7 +158,10 @@ mod tests {
         file.changes.as_mut().unwrap().bytes_max = 1;
         change(&handle, 20);
         file.save(&handle).unwrap();
-        assert!(fs::read(&path).unwrap() != whole, "there were more changes than the table is long");
+        assert!(
+            fs::read(&path).unwrap() != whole,
+            "there were more changes than the table is long"
+        );
         assert_eq!(load(&path).unwrap().unwrap().table, handle.routes());
         // Killed before the new changes began.
         fs::write(changes_path(&path), changes).unwrap();

@@ -1,5 +1,5 @@
-//! Counts one request: each attempt for the release that it reached, and the whole request once for the arm of its user.
-//! Knows nothing of connections.
+//! Counts one request: each attempt for the release that it reached, and the whole request once for
+//! the arm of its user. Knows nothing of connections.
 
 use std::{sync::Arc, time::Instant};
 
@@ -7,9 +7,13 @@ use hyper::StatusCode;
 use swell_analysis::{Outcome, User};
 use swell_system::clock::unix_ms;
 
-use super::{balance::Candidate, body::ClientBody, measure::Ending, pools::Wanted, table::Assignment, trial::LiveTrial};
+use super::{
+    balance::Candidate, body::ClientBody, measure::Ending, pools::Wanted, table::Assignment,
+    trial::LiveTrial,
+};
 
-/// The record of one request. If it is dropped before an answer came, the client has gone away, and the time so far is counted.
+/// The record of one request. If it is dropped before an answer came, the client has gone away, and
+/// the time so far is counted.
 #[derive(Debug)]
 pub struct Tally {
     /// The trial in force when the request was first routed, and its user there.
@@ -25,8 +29,13 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Begins with the request's first routing, which chose `instance`. `upload` is its body, if that is streamed.
-    pub fn new(assignment: Assignment, instance: Option<&Candidate>, upload: Option<Arc<ClientBody>>) -> Self {
+    /// Begins with the request's first routing, which chose `instance`. `upload` is its body, if
+    /// that is streamed.
+    pub fn new(
+        assignment: Assignment,
+        instance: Option<&Candidate>,
+        upload: Option<Arc<ClientBody>>,
+    ) -> Self {
         let mut tally = Self {
             judged: assignment.judged,
             is_tester: assignment.wanted == Wanted::Preview,
@@ -36,7 +45,8 @@ impl Tally {
             outcome: Outcome::default(),
             is_recorded: false,
         };
-        // An arm without instances says nothing of its release: its targets may be cordoned or lost. The targets' gate finds crashes.
+        // An arm without instances says nothing of its release: its targets may be cordoned or
+        // lost. The targets' gate finds crashes.
         if !instance.is_some_and(|instance| tally.is_assigned(instance)) {
             tally.judged = None;
         }
@@ -55,11 +65,15 @@ impl Tally {
     /// Ends the attempt and the request with the head of an answer.
     pub fn answered(&mut self, status: StatusCode) {
         let now_ms = unix_ms();
-        self.end_attempt(now_ms, |latency_us| Ending::Answered { status: status.as_u16(), latency_us });
+        self.end_attempt(now_ms, |latency_us| Ending::Answered {
+            status: status.as_u16(),
+            latency_us,
+        });
         self.record(now_ms, true);
     }
 
-    /// Ends an attempt that the instance did not answer. The request has then failed, whatever a retry brings.
+    /// Ends an attempt that the instance did not answer. The request has then failed, whatever a
+    /// retry brings.
     pub fn unanswered(&mut self) {
         self.end_attempt(unix_ms(), |_| Ending::Unanswered);
     }

@@ -1,5 +1,5 @@
-//! A split that is on trial at this gateway: it assigns users to arms, and holds the recorder and the fuse that their outcomes go to.
-//! Knows nothing of instances or of the verdict.
+//! A split that is on trial at this gateway: it assigns users to arms, and holds the recorder and
+//! the fuse that their outcomes go to. Knows nothing of instances or of the verdict.
 
 use std::{
     sync::{
@@ -29,7 +29,8 @@ use super::{
 /// How much of the old release's past a bake is compared with.
 const BASELINE: Millis = Millis::from_secs(300);
 
-/// One version of a service's trial. The next version takes over its fuse and its recorder, as far as they still apply.
+/// One version of a service's trial. The next version takes over its fuse and its recorder, as far
+/// as they still apply.
 #[derive(Debug)]
 pub struct LiveTrial {
     service: ServiceKey,
@@ -65,17 +66,36 @@ struct SharedFuse {
 }
 
 impl LiveTrial {
-    /// The trial of `split` at a gateway in `region`; `None` unless the split is on trial. `before` is the version that it replaces.
-    pub fn of(service: &ServiceKey, split: &Split, region: &str, before: Option<&Self>, meters: &Meters) -> Option<Self> {
+    /// The trial of `split` at a gateway in `region`; `None` unless the split is on trial. `before`
+    /// is the version that it replaces.
+    pub fn of(
+        service: &ServiceKey,
+        split: &Split,
+        region: &str,
+        before: Option<&Self>,
+        meters: &Meters,
+    ) -> Option<Self> {
         let preview_token = split.preview_token()?;
         let here = split.at_gateway(region);
         let before = before.filter(|before| before.rollout == split.rollout);
         let bake = here.round.map(|round| {
-            before.and_then(|before| before.continued_bake(round.first, here.shares, split.rounds)).unwrap_or_else(|| {
-                let baseline = meters.of(service, &split.old).recent(BASELINE);
-                let recorder = Recorder::new(here.shares, round.limits, round.warm_up.0, baseline, unix_ms());
-                Arc::new(Bake { first_round: round.first, began: Instant::now(), recorder: Mutex::new(recorder) })
-            })
+            before
+                .and_then(|before| before.continued_bake(round.first, here.shares, split.rounds))
+                .unwrap_or_else(|| {
+                    let baseline = meters.of(service, &split.old).recent(BASELINE);
+                    let recorder = Recorder::new(
+                        here.shares,
+                        round.limits,
+                        round.warm_up.0,
+                        baseline,
+                        unix_ms(),
+                    );
+                    Arc::new(Bake {
+                        first_round: round.first,
+                        began: Instant::now(),
+                        recorder: Mutex::new(recorder),
+                    })
+                })
         });
         let has_both_arms = Weight::ZERO < here.shares.weight && here.shares.weight < Weight::ALL;
         Some(Self {
@@ -96,7 +116,10 @@ impl LiveTrial {
     /// This version's bake, moved on to `round`, if the next version belongs to it.
     fn continued_bake(&self, first_round: u32, shares: Shares, round: u32) -> Option<Arc<Bake>> {
         // A recorder derives each user's arm from the shares that it began with.
-        let bake = self.bake.as_ref().filter(|bake| bake.first_round == first_round && self.shares == shares)?;
+        let bake = self
+            .bake
+            .as_ref()
+            .filter(|bake| bake.first_round == first_round && self.shares == shares)?;
         if self.round != round {
             lock(&bake.recorder).next_round();
         }
@@ -156,7 +179,9 @@ impl LiveTrial {
             rollout: self.rollout,
             round: self.round,
             region: self.region.clone(),
-            watched: Millis(bake.map_or(0, |bake| (bake.began.elapsed().as_millis() as u64).max(1))),
+            watched: Millis(
+                bake.map_or(0, |bake| (bake.began.elapsed().as_millis() as u64).max(1)),
+            ),
             is_fuse_blown: self.is_fuse_blown(),
             report: bake.map(|bake| lock(&bake.recorder).report()).unwrap_or_default(),
         }
@@ -166,7 +191,12 @@ impl LiveTrial {
 impl SharedFuse {
     fn new(meters: &Meters) -> Arc<Self> {
         let on_blown = Arc::clone(&meters.fuse_blown);
-        Arc::new(Self { fuse: Mutex::default(), is_failing: false.into(), is_blown: false.into(), on_blown })
+        Arc::new(Self {
+            fuse: Mutex::default(),
+            is_failing: false.into(),
+            is_blown: false.into(),
+            on_blown,
+        })
     }
 
     /// Returns whether this request blew the fuse.

@@ -1,4 +1,5 @@
-//! Tunnels: connections whose sides agreed on another protocol than HTTP, such as WebSocket. Knows nothing of that protocol.
+//! Tunnels: connections whose sides agreed on another protocol than HTTP, such as WebSocket. Knows
+//! nothing of that protocol.
 
 use std::{
     io,
@@ -49,7 +50,8 @@ impl Tunnels {
     }
 }
 
-/// Passes bytes both ways until both sides have ended, or nothing moved for `idle_limit`. `_guard` is dropped at the end.
+/// Passes bytes both ways until both sides have ended, or nothing moved for `idle_limit`. `_guard`
+/// is dropped at the end.
 pub async fn tunnel<T>(client: OnUpgrade, instance: OnUpgrade, idle_limit: Duration, _guard: T) {
     let both = futures::future::try_join(client, instance);
     let (client, instance) = match tokio::time::timeout(HANDOVER_TIMEOUT, both).await {
@@ -59,7 +61,8 @@ pub async fn tunnel<T>(client: OnUpgrade, instance: OnUpgrade, idle_limit: Durat
     };
     let moved_ms = AtomicU64::new(now_ms());
     let half_closed = Notify::new();
-    let mut client = Watched { io: TokioIo::new(client), moved_ms: &moved_ms, half_closed: &half_closed };
+    let mut client =
+        Watched { io: TokioIo::new(client), moved_ms: &moved_ms, half_closed: &half_closed };
     let mut instance = TokioIo::new(instance);
     tokio::select! {
         ended = tokio::io::copy_bidirectional(&mut client, &mut instance) => match ended {
@@ -98,7 +101,11 @@ impl<T> Watched<'_, T> {
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for Watched<'_, T> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let result = Pin::new(&mut self.io).poll_read(cx, buf);
         self.moved(&result);
@@ -110,7 +117,11 @@ impl<T: AsyncRead + Unpin> AsyncRead for Watched<'_, T> {
 }
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for Watched<'_, T> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.io).poll_write(cx, buf);
         self.moved(&result);
         result

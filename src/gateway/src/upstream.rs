@@ -1,5 +1,5 @@
-//! One thread's connections to instances: makes them, sends an attempt over one, and keeps it for the next request.
-//! Knows nothing of routes or of retries at other instances.
+//! One thread's connections to instances: makes them, sends an attempt over one, and keeps it for
+//! the next request. Knows nothing of routes or of retries at other instances.
 
 use std::{
     collections::HashMap,
@@ -38,7 +38,8 @@ const ANSWER_HEADERS_MAX: usize = 256;
 /// The shortest time between two looks for connections that were idle for too long.
 const SWEEP_EVERY_MIN: Duration = Duration::from_millis(100);
 
-/// Sends requests to instances. Use it from one thread only: its connections run on the thread that made them.
+/// Sends requests to instances. Use it from one thread only: its connections run on the thread that
+/// made them.
 #[derive(Debug)]
 pub struct Upstream {
     limits: Limits,
@@ -67,7 +68,10 @@ struct IdleConnections {
 impl Upstream {
     /// One of `threads`, which share the bound on idle connections equally.
     pub fn new(limits: Limits, threads: usize) -> Self {
-        let (count_max, timeout) = (limits.upstream_idle_max.div_ceil(threads), limits.upstream_idle_timeout.as_duration());
+        let (count_max, timeout) = (
+            limits.upstream_idle_max.div_ceil(threads),
+            limits.upstream_idle_timeout.as_duration(),
+        );
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(limits.connect_timeout.as_duration()));
@@ -81,14 +85,23 @@ impl Upstream {
             .http2_adaptive_window(true)
             .set_host(false)
             .build(connector);
-        Self { limits, idle: Arc::new(IdleConnections { by_address: Mutex::default(), count_max, timeout }), grpc }
+        Self {
+            limits,
+            idle: Arc::new(IdleConnections { by_address: Mutex::default(), count_max, timeout }),
+            grpc,
+        }
     }
 
     /// Makes one attempt, which begins `now`, and returns the head of the answer.
     ///
     /// # Errors
     /// Why no answer came.
-    pub async fn send(&self, endpoint: &Endpoint, outgoing: &mut Outgoing, now: Instant) -> Result<Response<Incoming>, Failure> {
+    pub async fn send(
+        &self,
+        endpoint: &Endpoint,
+        outgoing: &mut Outgoing,
+        now: Instant,
+    ) -> Result<Response<Incoming>, Failure> {
         let due = now + self.limits.response_timeout.as_duration();
         if outgoing.is_grpc {
             // Boxed, so that other requests need not move its large future.
@@ -98,18 +111,26 @@ impl Upstream {
         loop {
             let (mut connection, is_reused) = match self.idle.take(address, now) {
                 Some(connection) => (connection, true),
-                None => (Box::pin(self.connect(address, due)).await.map_err(|_| Failure::NotConnected)?, false),
+                None => (
+                    Box::pin(self.connect(address, due))
+                        .await
+                        .map_err(|_| Failure::NotConnected)?,
+                    false,
+                ),
             };
             connection.deadline.as_mut().reset(due);
             let answer = connection.sender.try_send_request(outgoing.for_attempt(endpoint));
-            let mut error = match self.in_time(answer, connection.deadline.as_mut(), &outgoing.body).await? {
-                Ok(response) => {
-                    self.idle.put_when_ready(address, connection);
-                    return Ok(response);
-                }
-                Err(error) => error,
+            let mut error =
+                match self.in_time(answer, connection.deadline.as_mut(), &outgoing.body).await? {
+                    Ok(response) => {
+                        self.idle.put_when_ready(address, connection);
+                        return Ok(response);
+                    }
+                    Err(error) => error,
+                };
+            let Some(unwritten) = error.take_message() else {
+                return Err(failure_of(&error.into_error(), &outgoing.body));
             };
-            let Some(unwritten) = error.take_message() else { return Err(failure_of(&error.into_error(), &outgoing.body)) };
             outgoing.take_back(unwritten);
             // An instance may close an idle connection at any time, which is no failure.
             if !is_reused {
@@ -118,24 +139,39 @@ impl Upstream {
         }
     }
 
-    async fn send_grpc(&self, endpoint: &Endpoint, outgoing: &mut Outgoing, due: Instant) -> Result<Response<Incoming>, Failure> {
+    async fn send_grpc(
+        &self,
+        endpoint: &Endpoint,
+        outgoing: &mut Outgoing,
+        due: Instant,
+    ) -> Result<Response<Incoming>, Failure> {
         let answer = self.grpc.request(outgoing.for_attempt(endpoint));
         let answer = self.in_time(answer, pin!(sleep_until(due)), &outgoing.body).await?;
-        answer.map_err(|error| if error.is_connect() { Failure::NotConnected } else { failure_of(&error, &outgoing.body) })
+        answer.map_err(|error| {
+            if error.is_connect() {
+                Failure::NotConnected
+            } else {
+                failure_of(&error, &outgoing.body)
+            }
+        })
     }
 
     async fn connect(&self, address: SocketAddr, due: Instant) -> io::Result<Connection> {
-        let stream = timeout(self.limits.connect_timeout.as_duration(), TcpStream::connect(address)).await??;
+        let stream =
+            timeout(self.limits.connect_timeout.as_duration(), TcpStream::connect(address))
+                .await??;
         prepare(&stream, self.limits.idle())?;
-        let handshake = http1::Builder::new().max_headers(ANSWER_HEADERS_MAX).handshake(TokioIo::new(Answerable(stream)));
+        let handshake = http1::Builder::new()
+            .max_headers(ANSWER_HEADERS_MAX)
+            .handshake(TokioIo::new(Answerable(stream)));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         // Its errors also reach the request or the body that they concern.
         tokio::spawn(connection.with_upgrades());
         Ok(Connection { sender, deadline: Box::pin(sleep_until(due)) })
     }
 
-    /// Waits for `answer` until `deadline`, or `response_timeout` from the last byte of the request that was sent, so that a long upload does
-    /// not time out.
+    /// Waits for `answer` until `deadline`, or `response_timeout` from the last byte of the request
+    /// that was sent, so that a long upload does not time out.
     async fn in_time<T>(
         &self,
         answer: impl Future<Output = T>,
@@ -149,7 +185,8 @@ impl Upstream {
                 answer = &mut answer => return Ok(answer),
                 () = &mut deadline => {}
             }
-            let due_ms = body.upload().map_or(0, |upload| upload.sent_ms() + self.limits.response_timeout.0);
+            let due_ms =
+                body.upload().map_or(0, |upload| upload.sent_ms() + self.limits.response_timeout.0);
             match due_ms.saturating_sub(now_ms()) {
                 0 => return Err(Failure::TimedOut),
                 left_ms => deadline.as_mut().reset(Instant::now() + Duration::from_millis(left_ms)),
@@ -182,10 +219,13 @@ impl IdleConnections {
     fn take(&self, address: SocketAddr, now: Instant) -> Option<Connection> {
         let mut by_address = lock(&self.by_address);
         let connections = by_address.get_mut(&address)?;
-        std::iter::from_fn(|| connections.pop()).find(|kept| self.is_usable(kept, now)).map(|(connection, _)| connection)
+        std::iter::from_fn(|| connections.pop())
+            .find(|kept| self.is_usable(kept, now))
+            .map(|(connection, _)| connection)
     }
 
-    /// Keeps a connection once its answer has ended. A short answer has ended by the time its head arrives.
+    /// Keeps a connection once its answer has ended. A short answer has ended by the time its head
+    /// arrives.
     fn put_when_ready(self: &Arc<Self>, address: SocketAddr, mut connection: Connection) {
         if connection.sender.is_ready() {
             return self.put(address, connection);
@@ -213,6 +253,7 @@ fn failure_of(error: &(dyn Error + 'static), body: &OutgoingBody) -> Failure {
         return Failure::Client;
     }
     let causes = std::iter::successors(Some(error), |error| (*error).source());
-    let is_garbled = causes.filter_map(|error| error.downcast_ref::<hyper::Error>()).any(hyper::Error::is_parse);
+    let is_garbled =
+        causes.filter_map(|error| error.downcast_ref::<hyper::Error>()).any(hyper::Error::is_parse);
     if is_garbled { Failure::Garbled } else { Failure::Reset }
 }

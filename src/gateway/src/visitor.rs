@@ -1,4 +1,5 @@
-//! Who sent a request: a tester, or a user whose id stays the same from request to request. Knows nothing of arms or instances.
+//! Who sent a request: a tester, or a user whose id stays the same from request to request. Knows
+//! nothing of arms or instances.
 
 use std::net::IpAddr;
 
@@ -55,11 +56,15 @@ impl Visitor {
         Self { preview: headers.remove(&PREVIEW), ..Self::default() }
     }
 
-    /// Whether the request carried `token`. The time taken does not reveal how much of it was right.
+    /// Whether the request carried `token`. The time taken does not reveal how much of it was
+    /// right.
     pub fn is_tester(&self, token: &str) -> bool {
-        let Some(given) = self.preview.as_ref().filter(|given| given.len() == token.len()) else { return false };
+        let Some(given) = self.preview.as_ref().filter(|given| given.len() == token.len()) else {
+            return false;
+        };
         let pairs = given.as_bytes().iter().zip(token.as_bytes());
-        pairs.fold(0, |difference, (one, other)| std::hint::black_box(difference | (one ^ other))) == 0
+        pairs.fold(0, |difference, (one, other)| std::hint::black_box(difference | (one ^ other)))
+            == 0
     }
 
     /// The user behind the request. `headers` are those that the instance gets.
@@ -68,10 +73,14 @@ impl Visitor {
         let known = match source {
             IdSource::OwnCookie => {
                 let id = cookie(headers, USER_COOKIE);
-                Some(hash(id.unwrap_or_else(|| self.new_cookie.get_or_insert_with(new_id).as_bytes())))
+                Some(hash(
+                    id.unwrap_or_else(|| self.new_cookie.get_or_insert_with(new_id).as_bytes()),
+                ))
             }
             IdSource::Cookie(name) => cookie(headers, name).map(hash),
-            IdSource::Header(name) => headers.get(name).map(HeaderValue::as_bytes).filter(|id| !id.is_empty()).map(hash),
+            IdSource::Header(name) => {
+                headers.get(name).map(HeaderValue::as_bytes).filter(|id| !id.is_empty()).map(hash)
+            }
             IdSource::Address => headers::client_address(headers).map(|address| match address {
                 IpAddr::V4(address) => hash(&address.octets()),
                 IpAddr::V6(address) => hash(&address.octets()),
@@ -79,16 +88,21 @@ impl Visitor {
             IdSource::Nowhere => None,
         };
         // The generator is predictable, but the salted hash of its numbers is not.
-        known.unwrap_or_else(|| hash(&self.anonymous.get_or_insert_with(|| fastrand::u64(..)).to_le_bytes()))
+        known.unwrap_or_else(|| {
+            hash(&self.anonymous.get_or_insert_with(|| fastrand::u64(..)).to_le_bytes())
+        })
     }
 
-    /// Adds the gateway's cookie to an answer, if the request was routed by a new one. Keeps a tester's answer out of caches.
+    /// Adds the gateway's cookie to an answer, if the request was routed by a new one. Keeps a
+    /// tester's answer out of caches.
     pub fn amend(&self, answer: &mut HeaderMap) {
         if self.preview.is_some() {
             answer.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-store"));
         }
         let Some(id) = &self.new_cookie else { return };
-        if let Ok(value) = HeaderValue::try_from(format!("{USER_COOKIE}={id}; Path=/; HttpOnly; SameSite=Lax")) {
+        if let Ok(value) =
+            HeaderValue::try_from(format!("{USER_COOKIE}={id}; Path=/; HttpOnly; SameSite=Lax"))
+        {
             answer.append(header::SET_COOKIE, value);
         }
     }
@@ -97,14 +111,20 @@ impl Visitor {
 fn new_id() -> String {
     let mut bytes = [0; 16];
     // The id grants nothing, so a weaker one is better than a failed request.
-    let id = getrandom::fill(&mut bytes).map_or_else(|_| fastrand::u128(..), |()| u128::from_le_bytes(bytes));
+    let id = getrandom::fill(&mut bytes)
+        .map_or_else(|_| fastrand::u128(..), |()| u128::from_le_bytes(bytes));
     format!("{id:032x}")
 }
 
 /// The first value of the cookie `name` that is not empty.
 fn cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h [u8]> {
-    let pairs = headers.get_all(header::COOKIE).into_iter().flat_map(|field| field.as_bytes().split(|byte| *byte == b';'));
-    pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"=")).find(|value| !value.is_empty())
+    let pairs = headers
+        .get_all(header::COOKIE)
+        .into_iter()
+        .flat_map(|field| field.as_bytes().split(|byte| *byte == b';'));
+    pairs
+        .filter_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+        .find(|value| !value.is_empty())
 }
 
 #[cfg(test)]
@@ -114,7 +134,10 @@ mod tests {
     #[test]
     fn cookie_is_found_by_its_whole_name_in_any_field() {
         let fields = ["xid=1; id2=2; id=", "a=id=3;id=4=; id=5"];
-        let headers: HeaderMap = fields.into_iter().map(|field| (header::COOKIE, HeaderValue::from_static(field))).collect();
+        let headers: HeaderMap = fields
+            .into_iter()
+            .map(|field| (header::COOKIE, HeaderValue::from_static(field)))
+            .collect();
         assert_eq!((cookie(&headers, "id"), cookie(&headers, "i")), (Some(&b"4="[..]), None));
     }
 }

@@ -1,5 +1,6 @@
-//! The threads that forward requests, each with a single-threaded runtime. A request and its connection to an instance stay on one
-//! thread, so that no task has to wake another core. Knows nothing of HTTP.
+//! The threads that forward requests, each with a single-threaded runtime. A request and its
+//! connection to an instance stay on one thread, so that no task has to wake another core. Knows
+//! nothing of HTTP.
 
 use std::{io, num::NonZero, thread};
 
@@ -27,7 +28,11 @@ impl Workers {
     /// When the system has no thread or file descriptor left.
     pub async fn start() -> io::Result<Self> {
         let stop = CancellationToken::new();
-        let mut workers = Self { runtimes: Vec::new(), threads: TaskTracker::new(), stop: stop.clone().drop_guard() };
+        let mut workers = Self {
+            runtimes: Vec::new(),
+            threads: TaskTracker::new(),
+            stop: stop.clone().drop_guard(),
+        };
         for number in 0..thread::available_parallelism().map_or(1, NonZero::get) {
             let (started, runtime) = oneshot::channel();
             let (stop, running) = (stop.clone(), workers.threads.token());

@@ -1,6 +1,6 @@
-//! Bundles: a push's new objects as one file that git itself can read (gitformat-bundle(5), version 2). Written while the
-//! objects are still in git's quarantine, where `git bundle create` cannot name the refs that do not exist yet.
-//! Knows nothing of where bundles are stored.
+//! Bundles: a push's new objects as one file that git itself can read (gitformat-bundle(5), version
+//! 2). Written while the objects are still in git's quarantine, where `git bundle create` cannot
+//! name the refs that do not exist yet. Knows nothing of where bundles are stored.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,8 @@ use swell_model::repository::{CommitId, RefUpdate};
 
 const SIGNATURE_V2: &str = "# v2 git bundle";
 const SIGNATURE_V3: &str = "# v3 git bundle";
-/// The most bytes of a listing of a push's commits, which finds their bases: about 1.5 million commits.
+/// The most bytes of a listing of a push's commits, which finds their bases: about 1.5 million
+/// commits.
 const COMMITS_BYTES_MAX: usize = 64 << 20;
 
 /// Environment that shows git the objects of a push that is not accepted yet.
@@ -28,7 +29,8 @@ pub struct Quarantine {
     pub env: Vec<(&'static str, PathBuf)>,
 }
 
-/// Writes the objects that `updates` add to `existing` to `path`. Returns false, and writes no file, when they add none.
+/// Writes the objects that `updates` add to `existing` to `path`. Returns false, and writes no
+/// file, when they add none.
 pub async fn write(
     git: &Git,
     git_dir: &Path,
@@ -37,7 +39,8 @@ pub async fn write(
     existing: &BTreeSet<CommitId>,
     path: &Path,
 ) -> Result<bool, GitError> {
-    let tips: Vec<(&CommitId, &str)> = updates.iter().filter_map(|u| Some((u.new.as_ref()?, u.name.as_str()))).collect();
+    let tips: Vec<(&CommitId, &str)> =
+        updates.iter().filter_map(|u| Some((u.new.as_ref()?, u.name.as_str()))).collect();
     if tips.is_empty() {
         return Ok(false);
     }
@@ -45,8 +48,14 @@ pub async fn write(
     tips.iter().for_each(|(id, _)| revisions.push_str(&format!("{id}\n")));
     existing.iter().for_each(|id| revisions.push_str(&format!("^{id}\n")));
 
-    let list = git.command("finding what the push builds on").in_repository(git_dir).envs(quarantine.env.iter().cloned());
-    let list = list.args(["rev-list", "--boundary", "--stdin"]).stdin(revisions.clone()).stdout_bytes_max(COMMITS_BYTES_MAX);
+    let list = git
+        .command("finding what the push builds on")
+        .in_repository(git_dir)
+        .envs(quarantine.env.iter().cloned());
+    let list = list
+        .args(["rev-list", "--boundary", "--stdin"])
+        .stdin(revisions.clone())
+        .stdout_bytes_max(COMMITS_BYTES_MAX);
     let commits = list.run_ok().await?;
     let mut header = format!("{SIGNATURE_V2}\n");
     for line in String::from_utf8_lossy(&commits).lines().filter(|line| line.starts_with('-')) {
@@ -55,10 +64,23 @@ pub async fn write(
     tips.iter().for_each(|(id, name)| header.push_str(&format!("{id} {name}\n")));
     header.push('\n');
 
-    let mut file = File::options().read(true).append(true).create_new(true).open(path).map_err(GitError::io("create", path))?;
+    let mut file = File::options()
+        .read(true)
+        .append(true)
+        .create_new(true)
+        .open(path)
+        .map_err(GitError::io("create", path))?;
     file.write_all(header.as_bytes()).map_err(GitError::io("write", path))?;
-    let pack = git.command("packing the push").in_repository(git_dir).envs(quarantine.env.iter().cloned());
-    let pack = pack.args(["pack-objects", "--quiet", "--stdout", "--revs", "--thin", "--delta-base-offset"]);
+    let pack =
+        git.command("packing the push").in_repository(git_dir).envs(quarantine.env.iter().cloned());
+    let pack = pack.args([
+        "pack-objects",
+        "--quiet",
+        "--stdout",
+        "--revs",
+        "--thin",
+        "--delta-base-offset",
+    ]);
     let output = file.try_clone().map_err(GitError::io("write", path))?;
     pack.stdin(revisions).timeout(NETWORK_TIMEOUT).run_with_files(None, Some(output)).await?;
 
@@ -73,8 +95,8 @@ pub async fn write(
     Ok(has_objects)
 }
 
-/// Writes a bundle with all objects of a repository to `path`, which names those of `refs` that the repository has, and builds on those of
-/// `bases` that it lacks. Leaves its objects in one pack.
+/// Writes a bundle with all objects of a repository to `path`, which names those of `refs` that the
+/// repository has, and builds on those of `bases` that it lacks. Leaves its objects in one pack.
 pub async fn write_all(
     git: &Git,
     git_dir: &Path,
@@ -85,9 +107,14 @@ pub async fn write_all(
     let pack = git.command("packing a repository").in_repository(git_dir).timeout(NETWORK_TIMEOUT);
     // Also what no ref leads to, since a commit can be built when its branch is gone.
     pack.args(["repack", "-a", "-d", "--keep-unreachable", "--quiet"]).run_ok().await?;
-    let find = git.command("looking for commits").in_repository(git_dir).stdout_bytes_max(COMMITS_BYTES_MAX);
-    let names: String = bases.iter().chain(refs.values()).map(|commit| format!("{commit}\n")).collect();
-    let found = find.args(["cat-file", "--batch-check=%(objectname)"]).stdin(names).run_ok().await?;
+    let find = git
+        .command("looking for commits")
+        .in_repository(git_dir)
+        .stdout_bytes_max(COMMITS_BYTES_MAX);
+    let names: String =
+        bases.iter().chain(refs.values()).map(|commit| format!("{commit}\n")).collect();
+    let found =
+        find.args(["cat-file", "--batch-check=%(objectname)"]).stdin(names).run_ok().await?;
     let found = String::from_utf8_lossy(&found);
     let mut found = found.lines();
     let mut header = format!("{SIGNATURE_V2}\n");
@@ -104,7 +131,9 @@ pub async fn write_all(
     header.push('\n');
     let (packs, to) = (git_dir.join("objects/pack"), path.to_owned());
     let written = tokio::task::spawn_blocking(move || copy_pack(&header, &packs, &to)).await;
-    written.unwrap_or_else(|error| Err(std::io::Error::other(error))).map_err(GitError::io("write", path))
+    written
+        .unwrap_or_else(|error| Err(std::io::Error::other(error)))
+        .map_err(GitError::io("write", path))
 }
 
 /// Writes `header` and the one pack in `packs` to `path`.
@@ -117,17 +146,26 @@ fn copy_pack(header: &str, packs: &Path, path: &Path) -> std::io::Result<()> {
     std::io::copy(&mut files::open(&pack, OFlag::O_RDONLY)?, &mut file).map(drop)
 }
 
-/// Adds a bundle's objects to a repository that has the objects they build on, or finds them in the repository `lender`. Refs stay as
-/// they are. Returns the commits that the bundle builds on.
-pub async fn apply(git: &Git, git_dir: &Path, lender: Option<&Path>, path: &Path) -> Result<Vec<CommitId>, GitError> {
+/// Adds a bundle's objects to a repository that has the objects they build on, or finds them in the
+/// repository `lender`. Refs stay as they are. Returns the commits that the bundle builds on.
+pub async fn apply(
+    git: &Git,
+    git_dir: &Path,
+    lender: Option<&Path>,
+    path: &Path,
+) -> Result<Vec<CommitId>, GitError> {
     let mut reader = BufReader::new(File::open(path).map_err(GitError::io("open", path))?);
     let (mut header_len, mut bases) = (0, Vec::new());
     loop {
         let mut line = Vec::new();
         // A line of the header is an id and a ref's name; anything longer is not a bundle.
-        let read = reader.by_ref().take(4096).read_until(b'\n', &mut line).map_err(GitError::io("read", path))?;
-        let first_is_wrong =
-            header_len == 0 && ![SIGNATURE_V2, SIGNATURE_V3].iter().any(|s| line.trim_ascii_end() == s.as_bytes());
+        let read = reader
+            .by_ref()
+            .take(4096)
+            .read_until(b'\n', &mut line)
+            .map_err(GitError::io("read", path))?;
+        let first_is_wrong = header_len == 0
+            && ![SIGNATURE_V2, SIGNATURE_V3].iter().any(|s| line.trim_ascii_end() == s.as_bytes());
         if first_is_wrong || !line.ends_with(b"\n") {
             return Err(GitError::Failed {
                 what: format!("reading `{}`", path.display()),
@@ -138,15 +176,22 @@ pub async fn apply(git: &Git, git_dir: &Path, lender: Option<&Path>, path: &Path
         if line == b"\n" {
             break;
         }
-        let base =
-            line.strip_prefix(b"-").and_then(|line| std::str::from_utf8(line).ok()?.split_whitespace().next()?.parse().ok());
+        let base = line.strip_prefix(b"-").and_then(|line| {
+            std::str::from_utf8(line).ok()?.split_whitespace().next()?.parse().ok()
+        });
         bases.extend(base);
     }
     let mut file = reader.into_inner();
     file.seek(SeekFrom::Start(header_len)).map_err(GitError::io("read", path))?;
-    let mut index = git.command("unpacking a bundle").in_repository(git_dir).args(["index-pack", "--stdin", "--fix-thin"]);
+    let mut index = git.command("unpacking a bundle").in_repository(git_dir).args([
+        "index-pack",
+        "--stdin",
+        "--fix-thin",
+    ]);
     if let Some(lender) = lender {
-        index = index.reading(lender).envs([("GIT_ALTERNATE_OBJECT_DIRECTORIES", lender.join("objects"))]);
+        index = index
+            .reading(lender)
+            .envs([("GIT_ALTERNATE_OBJECT_DIRECTORIES", lender.join("objects"))]);
     }
     index.timeout(NETWORK_TIMEOUT).run_with_files(Some(file), None).await?;
     Ok(bases)

@@ -1,5 +1,5 @@
-//! Runs the git command: confined, in a clean environment, with a time-out and bounded output, leaving no process behind.
-//! Knows nothing of repositories or protocols.
+//! Runs the git command: confined, in a clean environment, with a time-out and bounded output,
+//! leaving no process behind. Knows nothing of repositories or protocols.
 
 use std::{
     ffi::OsStr,
@@ -30,9 +30,11 @@ use swell_model::{pipeline::Transport, repository::CommitId};
 
 /// Time for a command on the local disk.
 pub const LOCAL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for a command that moves objects over the network, such as the first fetch of a large repository.
+/// Time for a command that moves objects over the network, such as the first fetch of a large
+/// repository.
 pub const NETWORK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Memory of one process: enough to pack some million objects. A few nested trees can name more paths than any machine holds.
+/// Memory of one process: enough to pack some million objects. A few nested trees can name more
+/// paths than any machine holds.
 const MEMORY_BYTES_MAX: u64 = 4 << 30;
 const STDOUT_BYTES_MAX: usize = 1 << 20;
 const STDERR_BYTES_KEPT: usize = 16 << 10;
@@ -65,16 +67,26 @@ pub struct Git {
 }
 
 impl Git {
-    /// Writes the configuration into `folder`, which is created, and finds out how this machine can confine git. The repositories in
-    /// `folder` are given to git's user.
+    /// Writes the configuration into `folder`, which is created, and finds out how this machine can
+    /// confine git. The repositories in `folder` are given to git's user.
     pub async fn with_config_in(folder: &Path) -> Result<Self, GitError> {
         tokio::fs::create_dir_all(folder).await.map_err(GitError::io("create", folder))?;
-        let folder = tokio::fs::canonicalize(folder).await.map_err(GitError::io("locate", folder))?;
+        let folder =
+            tokio::fs::canonicalize(folder).await.map_err(GitError::io("locate", folder))?;
         let path = std::env::var_os("PATH").unwrap_or_else(|| PATH.into());
-        let mut programs = std::env::split_paths(&path).filter_map(|folder| folder.join("git").canonicalize().ok());
+        let mut programs = std::env::split_paths(&path)
+            .filter_map(|folder| folder.join("git").canonicalize().ok());
         let program = programs.find(|program| program.is_file()).unwrap_or_else(|| "git".into());
-        let mut git = Self { confinement: Arc::new(Confinement::of(&program)), program, folder, grace: GRACE };
-        files::run_blocking("write", &git.config(), |path| files::publish(path, CONFIG.as_bytes(), 0o644)).await?;
+        let mut git = Self {
+            confinement: Arc::new(Confinement::of(&program)),
+            program,
+            folder,
+            grace: GRACE,
+        };
+        files::run_blocking("write", &git.config(), |path| {
+            files::publish(path, CONFIG.as_bytes(), 0o644)
+        })
+        .await?;
         key_file::remove_leftovers(&git.folder);
         if geteuid().is_root() {
             git.try_jail().await?;
@@ -92,21 +104,29 @@ impl Git {
         Ok(git)
     }
 
-    /// Kills a command that is given up instead of asking it to end. For a caller who removes git's locks itself and may start the next
-    /// command at once: the former one would remove the locks of that.
+    /// Kills a command that is given up instead of asking it to end. For a caller who removes git's
+    /// locks itself and may start the next command at once: the former one would remove the locks
+    /// of that.
     pub(crate) fn without_grace(self) -> Self {
         Self { grace: Duration::ZERO, ..self }
     }
 
     fn prepare(&self, command: Command, grants: Grants) -> Result<Prepared, GitError> {
-        Ok(Prepared { grace: self.grace, ..self.confinement.apply(command, grants).map_err(GitError::Start)? })
+        Ok(Prepared {
+            grace: self.grace,
+            ..self.confinement.apply(command, grants).map_err(GitError::Start)?
+        })
     }
 
     /// Uses a jail from now on, unless this root may make none, as in a container.
     async fn try_jail(&mut self) -> Result<(), GitError> {
-        let jail = files::run_blocking("create", &self.folder.join(".jail"), |folder| Jail::create(folder.to_owned())).await?;
+        let jail = files::run_blocking("create", &self.folder.join(".jail"), |folder| {
+            Jail::create(folder.to_owned())
+        })
+        .await?;
         Arc::make_mut(&mut self.confinement).jail = Some(jail);
-        if let Err(GitError::Start(error)) = self.command("starting git").args(["version"]).run().await
+        if let Err(GitError::Start(error)) =
+            self.command("starting git").args(["version"]).run().await
             && matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput)
         {
             tracing::warn!(%error, "git cannot have a user of its own and runs as root without capabilities; run this role as another user");
@@ -136,7 +156,9 @@ impl Git {
 
     /// Gives a file or an empty folder to git's user.
     pub(crate) fn hand_over(&self, path: &Path) -> Result<(), GitError> {
-        self.user().map_or(Ok(()), |id| lchown(path, Some(id), Some(id))).map_err(GitError::io("hand over", path))
+        self.user()
+            .map_or(Ok(()), |id| lchown(path, Some(id), Some(id)))
+            .map_err(GitError::io("hand over", path))
     }
 
     /// Creates a bare repository whose `HEAD` names `branch`. One that is there keeps what it has.
@@ -151,7 +173,8 @@ impl Git {
             .map(drop)
     }
 
-    /// A command in its own process group, without any repository or transport so far; `what` completes "… failed" in errors.
+    /// A command in its own process group, without any repository or transport so far; `what`
+    /// completes "… failed" in errors.
     pub fn command(&self, what: impl Into<String>) -> Invocation {
         let mut command = Command::new(&self.program);
         command
@@ -170,7 +193,11 @@ impl Git {
             command,
             git: self.clone(),
             keys: Vec::new(),
-            grants: Grants { read: vec![self.config()], memory_bytes: MEMORY_BYTES_MAX, ..Grants::default() },
+            grants: Grants {
+                read: vec![self.config()],
+                memory_bytes: MEMORY_BYTES_MAX,
+                ..Grants::default()
+            },
             what: what.into(),
             timeout: LOCAL_TIMEOUT,
             stdout_bytes_max: STDOUT_BYTES_MAX,
@@ -179,11 +206,14 @@ impl Git {
     }
 }
 
-/// Gives `owner` the repositories in `folder` that another user has, as after a restore from a backup.
+/// Gives `owner` the repositories in `folder` that another user has, as after a restore from a
+/// backup.
 fn hand_over_repositories(folder: &Path, owner: u32) -> io::Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let git_dir = entry?.path();
-        if git_dir.extension().is_some_and(|extension| extension == "git") && git_dir.metadata()?.uid() != owner {
+        if git_dir.extension().is_some_and(|extension| extension == "git")
+            && git_dir.metadata()?.uid() != owner
+        {
             // The top comes last, so that whoever is interrupted begins again.
             for entry in walkdir::WalkDir::new(git_dir).contents_first(true) {
                 lchown(entry?.path(), Some(owner), Some(owner))?;
@@ -197,7 +227,8 @@ fn hand_over_repositories(folder: &Path, owner: u32) -> io::Result<()> {
 pub struct Output {
     pub success: bool,
     pub stdout: Vec<u8>,
-    /// Last 16 KiB of standard error. Never for users: it repeats what files and remote servers say.
+    /// Last 16 KiB of standard error. Never for users: it repeats what files and remote servers
+    /// say.
     pub stderr: String,
 }
 
@@ -215,7 +246,8 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// Runs it in the repository at `git_dir`, which it may change; to be called before [`Self::args`].
+    /// Runs it in the repository at `git_dir`, which it may change; to be called before
+    /// [`Self::args`].
     pub fn in_repository(mut self, git_dir: &Path) -> Self {
         self.command.arg("--git-dir").arg(git_dir);
         self.writing(git_dir)
@@ -257,7 +289,10 @@ impl Invocation {
     }
 
     /// Adds environment variables.
-    pub fn envs<K: AsRef<OsStr>, V: AsRef<OsStr>>(mut self, vars: impl IntoIterator<Item = (K, V)>) -> Self {
+    pub fn envs<K: AsRef<OsStr>, V: AsRef<OsStr>>(
+        mut self,
+        vars: impl IntoIterator<Item = (K, V)>,
+    ) -> Self {
         self.command.envs(vars);
         self
     }
@@ -274,7 +309,8 @@ impl Invocation {
         self
     }
 
-    /// Sets the most bytes of standard output that are read; more fails with [`GitError::TooLarge`].
+    /// Sets the most bytes of standard output that are read; more fails with
+    /// [`GitError::TooLarge`].
     pub fn stdout_bytes_max(mut self, bytes: usize) -> Self {
         self.stdout_bytes_max = bytes;
         self
@@ -286,7 +322,8 @@ impl Invocation {
         self
     }
 
-    /// Runs to the end and returns the output, whatever the exit code. One that was killed has none: [`GitError::Killed`].
+    /// Runs to the end and returns the output, whatever the exit code. One that was killed has
+    /// none: [`GitError::Killed`].
     pub async fn run(self) -> Result<Output, GitError> {
         self.run_to(None, None).await
     }
@@ -295,27 +332,50 @@ impl Invocation {
     pub async fn run_ok(self) -> Result<Vec<u8>, GitError> {
         let what = self.what.clone();
         let output = self.run().await?;
-        if output.success { Ok(output.stdout) } else { Err(GitError::Failed { what, detail: known_cause(&output.stderr) }) }
+        if output.success {
+            Ok(output.stdout)
+        } else {
+            Err(GitError::Failed { what, detail: known_cause(&output.stderr) })
+        }
     }
 
-    /// Runs to tell whether `new` has `old` in its history. False where git does not have one of them.
+    /// Runs to tell whether `new` has `old` in its history. False where git does not have one of
+    /// them.
     pub async fn is_ancestor(self, old: &CommitId, new: &CommitId) -> Result<bool, GitError> {
-        Ok(self.args(["merge-base", "--is-ancestor", old.as_str(), new.as_str()]).run().await?.success)
+        Ok(self
+            .args(["merge-base", "--is-ancestor", old.as_str(), new.as_str()])
+            .run()
+            .await?
+            .success)
     }
 
     /// Like [`Self::run_ok`], with standard input from `input` or standard output to `output`.
-    pub async fn run_with_files(self, input: Option<File>, output: Option<File>) -> Result<(), GitError> {
+    pub async fn run_with_files(
+        self,
+        input: Option<File>,
+        output: Option<File>,
+    ) -> Result<(), GitError> {
         let what = self.what.clone();
-        let output = output.map_or_else(|| File::options().write(true).open("/dev/null"), Ok).map_err(GitError::Start)?;
+        let output = output
+            .map_or_else(|| File::options().write(true).open("/dev/null"), Ok)
+            .map_err(GitError::Start)?;
         let output = self.run_to(input, Some(output)).await?;
-        if output.success { Ok(()) } else { Err(GitError::Failed { what, detail: known_cause(&output.stderr) }) }
+        if output.success {
+            Ok(())
+        } else {
+            Err(GitError::Failed { what, detail: known_cause(&output.stderr) })
+        }
     }
 
-    async fn run_to(mut self, input: Option<File>, output: Option<File>) -> Result<Output, GitError> {
+    async fn run_to(
+        mut self,
+        input: Option<File>,
+        output: Option<File>,
+    ) -> Result<Output, GitError> {
         let mut key_files = Vec::new();
         for (variable, bytes) in &self.keys {
-            let file =
-                KeyFile::create(&self.git.folder, self.git.user(), bytes).map_err(GitError::io("write to", key_file::FOLDER))?;
+            let file = KeyFile::create(&self.git.folder, self.git.user(), bytes)
+                .map_err(GitError::io("write to", key_file::FOLDER))?;
             self.command.env(variable, &file.0);
             self.grants.read.push(file.0.clone());
             key_files.push(file);
@@ -331,7 +391,8 @@ impl Invocation {
             }
         };
         let work = async {
-            let ((), stdout, stderr) = tokio::join!(feed, read_bounded(stdout, self.stdout_bytes_max), read_tail(stderr));
+            let ((), stdout, stderr) =
+                tokio::join!(feed, read_bounded(stdout, self.stdout_bytes_max), read_tail(stderr));
             (stdout, stderr, group.wait().await)
         };
         let timed = tokio::time::timeout(self.timeout, work).await;
@@ -350,7 +411,8 @@ impl Invocation {
     }
 }
 
-/// Reads to the end; `None` when there is more than `bytes_max` (the writer then finds its pipe closed).
+/// Reads to the end; `None` when there is more than `bytes_max` (the writer then finds its pipe
+/// closed).
 async fn read_bounded(stream: impl AsyncRead + Unpin, bytes_max: usize) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     stream.take(bytes_max as u64 + 1).read_to_end(&mut bytes).await.ok()?;

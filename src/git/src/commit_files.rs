@@ -1,4 +1,5 @@
-//! Reads single files and changed paths of commits in a repository on this disk, without a check-out. Knows nothing of how they came there.
+//! Reads single files and changed paths of commits in a repository on this disk, without a
+//! check-out. Knows nothing of how they came there.
 
 use std::path::PathBuf;
 
@@ -19,7 +20,8 @@ const FILES_AT_ONCE: usize = 400;
 /// The most bytes of files that are read at once, unless one is larger.
 const FILES_BYTES_AT_ONCE: usize = 8 << 20;
 
-/// The most bytes of the descriptions of commits that are read at once, and of one author or subject.
+/// The most bytes of the descriptions of commits that are read at once, and of one author or
+/// subject.
 const SUMMARIES_BYTES_MAX: usize = 1 << 20;
 const SUMMARY_TEXT_BYTES_MAX: usize = 600;
 
@@ -43,7 +45,12 @@ pub struct CommitFiles {
 
 impl CommitFiles {
     fn local(&self, what: &str) -> Invocation {
-        self.git.command(what).memory_bytes_max(MEMORY_BYTES_MAX).reading(&self.git_dir).args(["--git-dir"]).args([&self.git_dir])
+        self.git
+            .command(what)
+            .memory_bytes_max(MEMORY_BYTES_MAX)
+            .reading(&self.git_dir)
+            .args(["--git-dir"])
+            .args([&self.git_dir])
     }
 
     /// Describes those of `commits` that are here.
@@ -54,13 +61,25 @@ impl CommitFiles {
             return Ok(Vec::new());
         }
         let named = commits.iter().map(ToString::to_string);
-        self.log(["--no-walk=unsorted", "--ignore-missing"].map(String::from).into_iter().chain(named).collect()).await
+        self.log(
+            ["--no-walk=unsorted", "--ignore-missing"]
+                .map(String::from)
+                .into_iter()
+                .chain(named)
+                .collect(),
+        )
+        .await
     }
 
     /// The newest commits that `to` contains and `from` does not, at most `limit`.
     ///
     /// Errors: `Failed` where one of the two is not here; `TooLarge`.
-    pub async fn between(&self, from: &CommitId, to: &CommitId, limit: usize) -> Result<Vec<CommitSummary>, GitError> {
+    pub async fn between(
+        &self,
+        from: &CommitId,
+        to: &CommitId,
+        limit: usize,
+    ) -> Result<Vec<CommitSummary>, GitError> {
         self.log(vec![format!("--max-count={limit}"), format!("{from}..{to}")]).await
     }
 
@@ -70,10 +89,16 @@ impl CommitFiles {
         let output = log.stdout_bytes_max(SUMMARIES_BYTES_MAX).run_ok().await?;
         let summary = |line: &str| {
             let mut fields = line.splitn(4, '\0');
-            let (id, seconds) = (fields.next()?.parse().ok()?, fields.next()?.parse::<u64>().unwrap_or_default());
+            let (id, seconds) =
+                (fields.next()?.parse().ok()?, fields.next()?.parse::<u64>().unwrap_or_default());
             // Git cuts by columns, of which some characters take none.
             let mut text = || Some(cut(fields.next()?.trim_end(), SUMMARY_TEXT_BYTES_MAX));
-            Some(CommitSummary { id, at: Timestamp(seconds.saturating_mul(1000)), author: text()?, subject: text()? })
+            Some(CommitSummary {
+                id,
+                at: Timestamp(seconds.saturating_mul(1000)),
+                author: text()?,
+                subject: text()?,
+            })
         };
         Ok(String::from_utf8_lossy(&output).lines().filter_map(summary).collect())
     }
@@ -82,17 +107,21 @@ impl CommitFiles {
     ///
     /// Errors: `Failed` where the commit is not here.
     pub async fn tree_id(&self, commit: &CommitId) -> Result<String, GitError> {
-        let parse =
-            self.local("reading a commit").args(["rev-parse", "--verify"]).args([format!("{}^{{tree}}", commit.as_str())]);
+        let parse = self
+            .local("reading a commit")
+            .args(["rev-parse", "--verify"])
+            .args([format!("{}^{{tree}}", commit.as_str())]);
         Ok(String::from_utf8_lossy(&parse.run_ok().await?).trim_end().to_owned())
     }
 
-    /// The paths of all files, links and submodules of a commit, each with the mode and id of its content.
+    /// The paths of all files, links and submodules of a commit, each with the mode and id of its
+    /// content.
     ///
     /// Errors: `TooLarge`; `Failed` where the commit is not here.
     pub async fn content_ids(&self, commit: &CommitId) -> Result<Vec<(String, String)>, GitError> {
         let list = self.local("listing files").stdout_bytes_max(LISTING_BYTES_MAX);
-        let lines = list.args(["ls-tree", "-r", "-z", "--full-tree", commit.as_str()]).run_ok().await?;
+        let lines =
+            list.args(["ls-tree", "-r", "-z", "--full-tree", commit.as_str()]).run_ok().await?;
         let lines = String::from_utf8_lossy(&lines);
         Ok(lines
             .split('\0')
@@ -101,21 +130,39 @@ impl CommitFiles {
             .collect())
     }
 
-    /// Paths that differ between two commits, both sides of a rename; all paths of `new` without `old`.
+    /// Paths that differ between two commits, both sides of a rename; all paths of `new` without
+    /// `old`.
     ///
     /// Errors: `TooLarge` where they exceed 16 MiB; `Failed` where a commit is not here.
-    pub async fn changed_paths(&self, old: Option<&CommitId>, new: &CommitId) -> Result<Vec<String>, GitError> {
+    pub async fn changed_paths(
+        &self,
+        old: Option<&CommitId>,
+        new: &CommitId,
+    ) -> Result<Vec<String>, GitError> {
         let list = self.local("listing changed paths").stdout_bytes_max(CHANGED_PATHS_BYTES_MAX);
         let list = match old {
-            Some(old) => list.args(["diff-tree", "-r", "-z", "--name-only", "--no-renames", old.as_str(), new.as_str()]),
+            Some(old) => list.args([
+                "diff-tree",
+                "-r",
+                "-z",
+                "--name-only",
+                "--no-renames",
+                old.as_str(),
+                new.as_str(),
+            ]),
             None => list.args(["ls-tree", "-r", "-z", "--name-only", "--full-tree", new.as_str()]),
         };
         let paths = list.run_ok().await?;
-        Ok(paths.split(|b| *b == 0).filter(|p| !p.is_empty()).map(|p| String::from_utf8_lossy(p).into_owned()).collect())
+        Ok(paths
+            .split(|b| *b == 0)
+            .filter(|p| !p.is_empty())
+            .map(|p| String::from_utf8_lossy(p).into_owned())
+            .collect())
     }
 
-    /// Gives `each` those of `paths` that are files of a commit, with their bytes; `None` for a file larger than `bytes_max`. Takes two
-    /// processes for some hundred files. Links are not followed.
+    /// Gives `each` those of `paths` that are files of a commit, with their bytes; `None` for a
+    /// file larger than `bytes_max`. Takes two processes for some hundred files. Links are not
+    /// followed.
     ///
     /// Errors: `RefNotFound`, `Failed`.
     pub async fn files_at(
@@ -126,14 +173,26 @@ impl CommitFiles {
         mut each: impl FnMut(&str, Option<&[u8]>) + Send,
     ) -> Result<(), GitError> {
         for paths in paths.chunks(FILES_AT_ONCE) {
-            let list = self.local("looking for files").args(["ls-tree", "-z", "--long", "--full-tree", commit.as_str(), "--"]);
+            let list = self.local("looking for files").args([
+                "ls-tree",
+                "-z",
+                "--long",
+                "--full-tree",
+                commit.as_str(),
+                "--",
+            ]);
             let list = list.args(paths).run().await?;
             if !list.success {
-                return Err(GitError::RefNotFound { reference: commit.to_string(), url: self.name.clone() });
+                return Err(GitError::RefNotFound {
+                    reference: commit.to_string(),
+                    url: self.name.clone(),
+                });
             }
             let listing = String::from_utf8_lossy(&list.stdout);
-            let (large, small): (Vec<_>, Vec<_>) =
-                listing.split('\0').filter_map(parse_file).partition(|(.., size)| *size > bytes_max);
+            let (large, small): (Vec<_>, Vec<_>) = listing
+                .split('\0')
+                .filter_map(parse_file)
+                .partition(|(.., size)| *size > bytes_max);
             large.into_iter().for_each(|(path, ..)| each(path, None));
             let mut rest = small.as_slice();
             while !rest.is_empty() {
@@ -158,13 +217,19 @@ impl CommitFiles {
         let ids: String = files.iter().map(|(_, id, _)| format!("{id}\n")).collect();
         // Before each file comes a line of its id, kind and size.
         let bytes_max = files.iter().map(|(.., size)| size + 100).sum();
-        let read = self.local("reading files").args(["cat-file", "--batch"]).stdin(ids).stdout_bytes_max(bytes_max);
+        let read = self
+            .local("reading files")
+            .args(["cat-file", "--batch"])
+            .stdin(ids)
+            .stdout_bytes_max(bytes_max);
         let read = read.run_ok().await?;
         let mut rest = read.as_slice();
         for (path, id, size) in files {
-            let begin = rest.iter().position(|byte| *byte == b'\n').map_or(rest.len(), |end| end + 1);
-            let Some((content, after)) =
-                rest[begin..].split_at_checked(*size).filter(|_| !rest[..begin].ends_with(b" missing\n"))
+            let begin =
+                rest.iter().position(|byte| *byte == b'\n').map_or(rest.len(), |end| end + 1);
+            let Some((content, after)) = rest[begin..]
+                .split_at_checked(*size)
+                .filter(|_| !rest[..begin].ends_with(b" missing\n"))
             else {
                 return Err(GitError::Failed {
                     what: format!("reading `{path}`"),
@@ -178,11 +243,16 @@ impl CommitFiles {
     }
 }
 
-/// Path, id and size of `100644 blob <id> <size>\t<path>`; `None` for a folder, a link or a submodule.
+/// Path, id and size of `100644 blob <id> <size>\t<path>`; `None` for a folder, a link or a
+/// submodule.
 fn parse_file(entry: &str) -> Option<(&str, &str, usize)> {
     let (about, path) = entry.split_once('\t')?;
     let mut fields = about.split_whitespace();
-    let (Some("100644" | "100755"), Some("blob"), Some(id)) = (fields.next(), fields.next(), fields.next()) else { return None };
+    let (Some("100644" | "100755"), Some("blob"), Some(id)) =
+        (fields.next(), fields.next(), fields.next())
+    else {
+        return None;
+    };
     // A lost object has the size `BAD`, and is missed when it is read.
     Some((path, id, fields.next()?.parse().unwrap_or(0)))
 }

@@ -1,5 +1,5 @@
-//! Tells whether a repository has lost objects, as a power cut may cost it those that were not synced. Knows nothing of where they can be
-//! had again.
+//! Tells whether a repository has lost objects, as a power cut may cost it those that were not
+//! synced. Knows nothing of where they can be had again.
 
 use std::{
     fs,
@@ -11,25 +11,30 @@ use nix::{fcntl::OFlag, libc::EIO};
 
 use crate::{command::Git, error::GitError, files};
 
-/// First byte of a loose object, which is a zlib stream. One that was not synced is empty or has zeros there.
+/// First byte of a loose object, which is a zlib stream. One that was not synced is empty or has
+/// zeros there.
 const LOOSE_OBJECT: u8 = 0x78;
 
-/// Whether objects that refs lead to are missing, or loose ones unfinished. Packs are not read: git syncs them.
+/// Whether objects that refs lead to are missing, or loose ones unfinished. Packs are not read: git
+/// syncs them.
 pub async fn is_damaged(git: &Git, git_dir: &Path) -> bool {
     if !unfinished_objects(git_dir).await.is_empty() {
         return true;
     }
     let check = git.command("checking a repository").in_repository(git_dir);
-    match check.args(["fsck", "--connectivity-only", "--no-dangling", "--no-progress"]).run().await {
+    match check.args(["fsck", "--connectivity-only", "--no-dangling", "--no-progress"]).run().await
+    {
         Ok(output) => !output.success,
         // So many are missing.
         Err(GitError::TooLarge { .. }) => true,
-        // The check came to no end, which says nothing of the repository; what is missing shows again.
+        // The check came to no end, which says nothing of the repository; what is missing shows
+        // again.
         Err(_) => false,
     }
 }
 
-/// The ids of loose objects that were not written to their end. `git fsck --connectivity-only` opens no blob, and so passes over them.
+/// The ids of loose objects that were not written to their end. `git fsck --connectivity-only`
+/// opens no blob, and so passes over them.
 pub async fn unfinished_objects(git_dir: &Path) -> Vec<String> {
     let objects = git_dir.join("objects");
     tokio::task::spawn_blocking(move || list_unfinished(&objects)).await.unwrap_or_default()
@@ -41,12 +46,19 @@ fn list_unfinished(objects: &Path) -> Vec<String> {
         let name = name.as_encoded_bytes();
         name.len() >= length && name.iter().all(u8::is_ascii_hexdigit)
     };
-    let folders = below(objects).filter(|entry| entry.file_name().len() == 2 && is_named(&entry.file_name(), 2));
+    let folders = below(objects)
+        .filter(|entry| entry.file_name().len() == 2 && is_named(&entry.file_name(), 2));
     let mut ids = Vec::new();
     for folder in folders {
         let path = folder.path();
-        for object in below(&path).filter(|entry| is_named(&entry.file_name(), 38) && is_unfinished(&entry.path())) {
-            ids.push(format!("{}{}", folder.file_name().to_string_lossy(), object.file_name().to_string_lossy()));
+        for object in below(&path)
+            .filter(|entry| is_named(&entry.file_name(), 38) && is_unfinished(&entry.path()))
+        {
+            ids.push(format!(
+                "{}{}",
+                folder.file_name().to_string_lossy(),
+                object.file_name().to_string_lossy()
+            ));
         }
     }
     ids

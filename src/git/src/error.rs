@@ -10,10 +10,14 @@ use swell_system::disk_space::NoSpace;
 #[non_exhaustive]
 pub enum GitError {
     /// There is no repository at the address, or it is hidden from these credentials.
-    #[error("no repository at `{url}`; check the address, and where it is private give the pipeline a login ({detail})")]
+    #[error(
+        "no repository at `{url}`; check the address, and where it is private give the pipeline a login ({detail})"
+    )]
     NoRepository { url: String, detail: String },
     /// The machine at the address does not answer.
-    #[error("cannot reach `{url}`; check the host name, the network and its proxy, then try again ({detail})")]
+    #[error(
+        "cannot reach `{url}`; check the host name, the network and its proxy, then try again ({detail})"
+    )]
     Unreachable { url: String, detail: String },
     /// The server refuses these credentials, or requires some.
     #[error(
@@ -33,7 +37,9 @@ pub enum GitError {
     #[error("source: {0}")]
     Address(#[from] AddressError),
     /// The operator of this machine does not allow the address; `key` of `[git]` would.
-    #[error("`{url}` is not allowed as a source: it is below none of `[git] {key}` in the settings of this server or runner")]
+    #[error(
+        "`{url}` is not allowed as a source: it is below none of `[git] {key}` in the settings of this server or runner"
+    )]
     NotAllowed { url: String, key: &'static str },
     /// A key of `[git]` cannot be used.
     #[error("`[git] {key}`: {why}")]
@@ -84,17 +90,22 @@ impl GitError {
     pub fn retryable(&self) -> bool {
         matches!(
             self,
-            Self::Unreachable { .. } | Self::TimedOut { .. } | Self::Killed { .. } | Self::State { .. } | Self::Io { .. }
+            Self::Unreachable { .. }
+                | Self::TimedOut { .. }
+                | Self::Killed { .. }
+                | Self::State { .. }
+                | Self::Io { .. }
         ) || matches!(self, Self::Login(error) if matches!(**error, SecretError::Unavailable { .. }))
     }
 
-    /// Whether a damaged mirror could explain it. A git that dies of damage breaks its transfer off; a host that is away or busy is named
-    /// as the cause.
+    /// Whether a damaged mirror could explain it. A git that dies of damage breaks its transfer
+    /// off; a host that is away or busy is named as the cause.
     pub(crate) fn may_be_damage(&self) -> bool {
         match self {
             Self::Failed { .. } | Self::RefNotFound { .. } => true,
             Self::Unreachable { detail, .. } => {
-                misses_objects(detail) || (detail.contains(TRANSFER_BROKE_OFF) && !says(detail, UNREACHABLE))
+                misses_objects(detail)
+                    || (detail.contains(TRANSFER_BROKE_OFF) && !says(detail, UNREACHABLE))
             }
             _ => false,
         }
@@ -119,7 +130,9 @@ impl GitError {
     /// Finds out why an operation on `url` failed from git's message.
     pub(crate) fn of_remote(url: &str, what: &str, stderr: &str) -> Self {
         let (url, detail) = (url.to_owned(), known_cause(stderr));
-        if says(stderr, NO_REPOSITORY) || (stderr.contains("fatal: repository '") && stderr.contains("' not found")) {
+        if says(stderr, NO_REPOSITORY)
+            || (stderr.contains("fatal: repository '") && stderr.contains("' not found"))
+        {
             Self::NoRepository { url, detail }
         } else if says(stderr, DENIED) {
             Self::Denied { url, detail }
@@ -131,7 +144,8 @@ impl GitError {
     }
 }
 
-// Phrases of git (`LC_ALL=C`; 2.30 to 2.50) and of the common forges. Nothing else of their messages is shown to anyone but the operator.
+// Phrases of git (`LC_ALL=C`; 2.30 to 2.50) and of the common forges. Nothing else of their
+// messages is shown to anyone but the operator.
 const NO_REPOSITORY: &[&str] = &[
     "does not appear to be a git repository",
     "Repository not found",
@@ -177,13 +191,20 @@ const UNREACHABLE: &[&str] = &[
     "unexpected EOF",
     "Server error",
 ];
-// The answer broke off, in its body or in its headers. These phrases mean nothing to a user, and are not shown.
-const BROKEN_OFF: &[&str] =
-    &["RPC failed; curl", "fatal: expected ", "early EOF", "unexpected disconnect", "hung up unexpectedly"];
+// The answer broke off, in its body or in its headers. These phrases mean nothing to a user, and
+// are not shown.
+const BROKEN_OFF: &[&str] = &[
+    "RPC failed; curl",
+    "fatal: expected ",
+    "early EOF",
+    "unexpected disconnect",
+    "hung up unexpectedly",
+];
 /// Shown in the place of those phrases.
 const TRANSFER_BROKE_OFF: &str = "the transfer broke off";
 const MISSING_OBJECTS: &[&str] = &[
-    // Of a push that arrived, whatever its unpacker met first: `unresolved deltas`, `object of unexpected type`.
+    // Of a push that arrived, whatever its unpacker met first: `unresolved deltas`,
+    // `object of unexpected type`.
     "unpacker error",
     "unresolved delta",
     "missing necessary objects",
@@ -214,8 +235,8 @@ const OTHER: &[&str] = &[
 /// Git's phrase for a commit whose history is not there.
 pub const MISSING_PARENTS: &str = "Failed to traverse parents";
 
-/// Whether git says that the repository in which it worked lacks objects. So does one that lacks none, where a client sends or wants what
-/// builds on nothing there.
+/// Whether git says that the repository in which it worked lacks objects. So does one that lacks
+/// none, where a client sends or wants what builds on nothing there.
 pub fn misses_objects(said: &str) -> bool {
     says(said, MISSING_OBJECTS)
 }
@@ -224,20 +245,27 @@ fn says(stderr: &str, phrases: &[&str]) -> bool {
     phrases.iter().any(|phrase| stderr.contains(phrase))
 }
 
-/// Returns the known phrases in the message of a git that failed, and logs the message. The rest may repeat a file, or the answer of a host
-/// that the user cannot reach.
+/// Returns the known phrases in the message of a git that failed, and logs the message. The rest
+/// may repeat a file, or the answer of a host that the user cannot reach.
 pub fn known_cause(stderr: &str) -> String {
     tracing::info!(said = ?gist(stderr), "git failed");
     let mut known = [NO_REPOSITORY, DENIED, UNREACHABLE, MISSING_OBJECTS, OTHER].concat();
     known.retain(|phrase| stderr.contains(phrase));
     known.sort_by_key(|phrase| stderr.find(phrase));
     known.extend(says(stderr, BROKEN_OFF).then_some(TRANSFER_BROKE_OFF));
-    if known.is_empty() { "git's message is in the log of the machine that ran it".to_owned() } else { known.join("; ") }
+    if known.is_empty() {
+        "git's message is in the log of the machine that ran it".to_owned()
+    } else {
+        known.join("; ")
+    }
 }
 
-/// The lines that give the cause, without progress and hints, in at most 300 characters. For logs alone.
+/// The lines that give the cause, without progress and hints, in at most 300 characters. For logs
+/// alone.
 pub fn gist(stderr: &str) -> String {
-    let says_why = |line: &&str| ["fatal:", "error:", "remote:", "ERROR:"].iter().any(|mark| line.starts_with(mark));
+    let says_why = |line: &&str| {
+        ["fatal:", "error:", "remote:", "ERROR:"].iter().any(|mark| line.starts_with(mark))
+    };
     let lines: Vec<&str> = stderr.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let telling: Vec<&str> = lines.iter().copied().filter(says_why).collect();
     let shown = if telling.is_empty() { lines } else { telling };
@@ -251,24 +279,43 @@ mod tests {
 
     #[test]
     fn error_kind_is_read_from_gits_message() {
-        let kind = |stderr: &str| match GitError::of_remote("https://host/x.git", "fetching", stderr) {
-            GitError::NoRepository { url, .. } => format!("none {url}"),
-            GitError::Denied { .. } => "denied".to_owned(),
-            GitError::Unreachable { .. } => "unreachable".to_owned(),
-            other => other.to_string(),
-        };
+        let kind =
+            |stderr: &str| match GitError::of_remote("https://host/x.git", "fetching", stderr) {
+                GitError::NoRepository { url, .. } => format!("none {url}"),
+                GitError::Denied { .. } => "denied".to_owned(),
+                GitError::Unreachable { .. } => "unreachable".to_owned(),
+                other => other.to_string(),
+            };
         assert_eq!(
-            kind("remote: Repository not found.\nfatal: repository 'https://host/x.git/' not found"),
+            kind(
+                "remote: Repository not found.\nfatal: repository 'https://host/x.git/' not found"
+            ),
             "none https://host/x.git"
         );
         assert_eq!(
-            kind("fatal: '/tmp/x' does not appear to be a git repository\nfatal: Could not read from remote repository."),
+            kind(
+                "fatal: '/tmp/x' does not appear to be a git repository\nfatal: Could not read from remote repository."
+            ),
             "none https://host/x.git"
         );
-        assert_eq!(kind("fatal: could not read Username for 'https://host': terminal prompts disabled"), "denied");
-        assert_eq!(kind("git@host: Permission denied (publickey).\nfatal: Could not read from remote repository."), "denied");
-        assert_eq!(kind("fatal: unable to access 'https://host/x.git/': Could not resolve host: host"), "unreachable");
-        assert_eq!(kind("fatal: unable to access 'https://h/': The requested URL returned error: 403"), "denied");
+        assert_eq!(
+            kind("fatal: could not read Username for 'https://host': terminal prompts disabled"),
+            "denied"
+        );
+        assert_eq!(
+            kind(
+                "git@host: Permission denied (publickey).\nfatal: Could not read from remote repository."
+            ),
+            "denied"
+        );
+        assert_eq!(
+            kind("fatal: unable to access 'https://host/x.git/': Could not resolve host: host"),
+            "unreachable"
+        );
+        assert_eq!(
+            kind("fatal: unable to access 'https://h/': The requested URL returned error: 403"),
+            "denied"
+        );
         for cut in [
             "error: RPC failed; curl 18 transfer closed with outstanding read data remaining\nfatal: protocol error: bad pack header",
             "fatal: expected flush after ref listing",
@@ -277,8 +324,14 @@ mod tests {
             assert_eq!(kind(cut), "unreachable", "{cut}");
             assert_eq!(known_cause(cut), "the transfer broke off");
         }
-        assert_eq!(kind("fatal: the sky fell"), "fetching failed: git's message is in the log of the machine that ran it");
-        assert_eq!(kind("fatal: cannot write 'secret': No space left on device"), "fetching failed: No space left on device");
+        assert_eq!(
+            kind("fatal: the sky fell"),
+            "fetching failed: git's message is in the log of the machine that ran it"
+        );
+        assert_eq!(
+            kind("fatal: cannot write 'secret': No space left on device"),
+            "fetching failed: No space left on device"
+        );
     }
 
     #[test]
@@ -286,18 +339,30 @@ mod tests {
         for (stderr, may_be_damage) in [
             ("fatal: the sky fell", true),
             ("fatal: the remote end hung up unexpectedly", true),
-            ("fatal: bad object refs/heads/main\nfatal: Could not read from remote repository.", true),
+            (
+                "fatal: bad object refs/heads/main\nfatal: Could not read from remote repository.",
+                true,
+            ),
             ("fatal: unable to access 'https://host/': Failed to connect", false),
-            ("error: RPC failed; HTTP 503 curl 22 The requested URL returned error: 503\nfatal: expected 'packfile'", false),
+            (
+                "error: RPC failed; HTTP 503 curl 22 The requested URL returned error: 503\nfatal: expected 'packfile'",
+                false,
+            ),
             ("fatal: Authentication failed", false),
         ] {
-            assert_eq!(GitError::of_remote("https://host/x.git", "fetching", stderr).may_be_damage(), may_be_damage, "{stderr}");
+            assert_eq!(
+                GitError::of_remote("https://host/x.git", "fetching", stderr).may_be_damage(),
+                may_be_damage,
+                "{stderr}"
+            );
         }
     }
 
     #[test]
     fn push_that_breaks_off_does_not_say_that_objects_are_missing() {
-        assert!(misses_objects("\u{2}fatal: object of unexpected type\n0026ng refs/heads/main unpacker error\n"));
+        assert!(misses_objects(
+            "\u{2}fatal: object of unexpected type\n0026ng refs/heads/main unpacker error\n"
+        ));
         assert!(misses_objects("0033\u{2}fatal: unresolved deltas left after unpacking\n"));
         assert!(misses_objects("fatal: pack has 3 unresolved deltas"));
         assert!(!misses_objects("fatal: early EOF\n0028unpack unpack-objects abnormal exit\n"));

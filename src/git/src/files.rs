@@ -1,5 +1,5 @@
-//! Files that this process shares with git. In a folder that git writes, a link may lead anywhere, so none is followed: paths must be
-//! canonical. Knows nothing of what the files say.
+//! Files that this process shares with git. In a folder that git writes, a link may lead anywhere,
+//! so none is followed: paths must be canonical. Knows nothing of what the files say.
 
 use std::{
     fs::{self, File, Permissions},
@@ -28,7 +28,10 @@ pub(crate) fn open(path: &Path, flags: OFlag) -> io::Result<File> {
 
 /// Returns the text of a file in a repository.
 pub async fn read(path: &Path) -> Result<String, GitError> {
-    run_blocking("read", path, |path| io::read_to_string(open(path, OFlag::O_RDONLY)?.take(READ_BYTES_MAX))).await
+    run_blocking("read", path, |path| {
+        io::read_to_string(open(path, OFlag::O_RDONLY)?.take(READ_BYTES_MAX))
+    })
+    .await
 }
 
 /// Appends to a file in a repository, which is created where it is missing.
@@ -41,7 +44,10 @@ pub async fn append(path: &Path, text: String) -> Result<(), GitError> {
 
 /// Writes a file in a repository whose time of modification is all that it says.
 pub(crate) async fn touch(path: &Path) -> Result<(), GitError> {
-    run_blocking("write", path, |path| open(path, OFlag::O_WRONLY | OFlag::O_CREAT)?.write_all(b"\n")).await
+    run_blocking("write", path, |path| {
+        open(path, OFlag::O_WRONLY | OFlag::O_CREAT)?.write_all(b"\n")
+    })
+    .await
 }
 
 /// Removes a file or a folder of any depth, if it is there.
@@ -51,10 +57,14 @@ pub async fn remove(path: &Path) -> Result<(), GitError> {
 
 /// Removes all that is in a folder.
 pub(crate) async fn empty(folder: &Path) -> Result<(), GitError> {
-    run_blocking("empty", folder, |folder| fs::read_dir(folder)?.try_for_each(|entry| remove_tree(&entry?.path()))).await
+    run_blocking("empty", folder, |folder| {
+        fs::read_dir(folder)?.try_for_each(|entry| remove_tree(&entry?.path()))
+    })
+    .await
 }
 
-/// Writes a file outside repositories for git to read, with exactly `mode`. Renames it into place, as a git may be reading the old one.
+/// Writes a file outside repositories for git to read, with exactly `mode`. Renames it into place,
+/// as a git may be reading the old one.
 pub(crate) fn publish(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let new = path.with_extension(std::process::id().to_string());
     let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&new)?;
@@ -85,7 +95,11 @@ mod tests {
         let (secret, link) = (dir.path().join("secret"), dir.path().join("link"));
         append(&secret, "token".to_owned()).await.unwrap();
         std::os::unix::fs::symlink(&secret, &link).unwrap();
-        assert!(read(&link).await.is_err() && touch(&link).await.is_err() && append(&link, "x".to_owned()).await.is_err());
+        assert!(
+            read(&link).await.is_err()
+                && touch(&link).await.is_err()
+                && append(&link, "x".to_owned()).await.is_err()
+        );
         assert_eq!(read(&secret).await.unwrap(), "token");
     }
 }

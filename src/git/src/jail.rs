@@ -1,5 +1,6 @@
-//! The view of the machine that root gives a git command: a user of its own, and a root folder that has only the paths that it needs, under
-//! their own names. So it reaches a repository within a data folder that only root may enter. Knows nothing of git.
+//! The view of the machine that root gives a git command: a user of its own, and a root folder that
+//! has only the paths that it needs, under their own names. So it reaches a repository within a
+//! data folder that only root may enter. Knows nothing of git.
 
 use std::{
     collections::BTreeSet,
@@ -20,7 +21,8 @@ use nix::{
 
 use crate::files;
 
-/// Git's user and group. Distributions and systemd give it to nobody, and containers with 65,536 ids have it.
+/// Git's user and group. Distributions and systemd give it to nobody, and containers with 65,536
+/// ids have it.
 pub(crate) const GIT_ID: u32 = 65_530;
 
 const NONE: Option<&CStr> = None;
@@ -46,7 +48,11 @@ impl Jail {
     pub fn create(folder: PathBuf) -> io::Result<Self> {
         std::fs::create_dir_all(folder.join("root"))?;
         let jail = Self { folder };
-        files::publish(&jail.passwd(), format!("swell-git:x:{GIT_ID}:{GIT_ID}::/:/bin/false\n").as_bytes(), 0o644)?;
+        files::publish(
+            &jail.passwd(),
+            format!("swell-git:x:{GIT_ID}:{GIT_ID}::/:/bin/false\n").as_bytes(),
+            0o644,
+        )?;
         Ok(jail)
     }
 
@@ -59,10 +65,15 @@ impl Jail {
     pub fn layout<'a>(&self, paths: impl Iterator<Item = &'a PathBuf>) -> io::Result<Layout> {
         let text = |path: &Path| CString::new(path.as_os_str().as_bytes());
         let root = text(&self.folder.join("root"))?;
-        let mut layout = Layout { root, folders: BTreeSet::new(), files: Vec::new(), binds: Vec::new() };
+        let mut layout =
+            Layout { root, folders: BTreeSet::new(), files: Vec::new(), binds: Vec::new() };
         let paths: BTreeSet<&Path> = paths.map(PathBuf::as_path).collect();
-        for &path in paths.iter().filter(|path| !path.ancestors().skip(1).any(|above| paths.contains(above))) {
-            let (Ok(metadata), Ok(place)) = (path.metadata(), path.strip_prefix("/")) else { continue };
+        for &path in
+            paths.iter().filter(|path| !path.ancestors().skip(1).any(|above| paths.contains(above)))
+        {
+            let (Ok(metadata), Ok(place)) = (path.metadata(), path.strip_prefix("/")) else {
+                continue;
+            };
             let folders = place.ancestors().skip(usize::from(!metadata.is_dir()));
             for folder in folders.filter(|folder| folder.file_name().is_some()) {
                 layout.folders.insert(text(folder)?);
@@ -78,7 +89,8 @@ impl Jail {
 }
 
 impl Layout {
-    /// Moves this process in, between fork and exec: it allocates nothing. The mounts end with its last child.
+    /// Moves this process in, between fork and exec: it allocates nothing. The mounts end with its
+    /// last child.
     pub fn enter(&self) -> nix::Result<()> {
         unshare(CloneFlags::CLONE_NEWNS)?;
         mount(NONE, c"/", NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE)?;
@@ -94,10 +106,13 @@ impl Layout {
         for (source, place) in &self.binds {
             mount(Some(&**source), &**place, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
         }
-        // Unlike `pivot_root` this also forbids user namespaces, in which git would have capabilities again.
+        // Unlike `pivot_root` this also forbids user namespaces, in which git would have
+        // capabilities again.
         chroot(c".")?;
         // Not through the C library, which would have every thread of the parent do the same.
-        for (call, argument) in [(libc::SYS_setgroups, 0), (libc::SYS_setgid, GIT_ID), (libc::SYS_setuid, GIT_ID)] {
+        for (call, argument) in
+            [(libc::SYS_setgroups, 0), (libc::SYS_setgid, GIT_ID), (libc::SYS_setuid, GIT_ID)]
+        {
             // SAFETY: only numbers go in; an empty list of groups is not read.
             Errno::result(unsafe { libc::syscall(call, argument, 0_usize) })?;
         }

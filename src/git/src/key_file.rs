@@ -1,4 +1,5 @@
-//! Keys for ssh, which reads them only from files: each lies in memory, for the time of one command. Knows nothing of what they open.
+//! Keys for ssh, which reads them only from files: each lies in memory, for the time of one
+//! command. Knows nothing of what they open.
 
 use std::{
     fs::{self, File},

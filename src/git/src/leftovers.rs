@@ -1,5 +1,6 @@
-//! Removes what a killed git leaves in a repository: locks, unfinished packs, pushes that were not accepted. Nothing else removes them.
-//! Knows nothing of other processes: the caller makes sure that none uses the repository.
+//! Removes what a killed git leaves in a repository: locks, unfinished packs, pushes that were not
+//! accepted. Nothing else removes them. Knows nothing of other processes: the caller makes sure
+//! that none uses the repository.
 
 use std::{
     io,
@@ -8,30 +9,47 @@ use std::{
 
 use crate::error::GitError;
 
-/// Removes the lock files of refs and of the repository, on which every later change would fail; those of packs, which would never be
-/// merged; and an unfinished list of packed refs, with which no packed ref could ever be deleted.
+/// Removes the lock files of refs and of the repository, on which every later change would fail;
+/// those of packs, which would never be merged; and an unfinished list of packed refs, with which
+/// no packed ref could ever be deleted.
 pub async fn remove_locks(git_dir: &Path) {
     let git_dir = git_dir.to_owned();
     run_blocking(move || {
-        let ends_in = |ending: &'static str| move |path: &PathBuf| path.extension().is_some_and(|extension| extension == ending);
-        let refs = walkdir::WalkDir::new(git_dir.join("refs")).into_iter().flatten().map(|entry| entry.into_path());
+        let ends_in = |ending: &'static str| {
+            move |path: &PathBuf| path.extension().is_some_and(|extension| extension == ending)
+        };
+        let refs = walkdir::WalkDir::new(git_dir.join("refs"))
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.into_path());
         let of_packs = below(&git_dir.join("objects/pack")).filter(ends_in("keep"));
-        let on_top = below(&git_dir).filter(|path| ends_in("lock")(path) || path.ends_with("packed-refs.new"));
-        on_top.chain(refs.filter(ends_in("lock"))).chain(of_packs).for_each(|leftover| remove(&leftover));
+        let on_top = below(&git_dir)
+            .filter(|path| ends_in("lock")(path) || path.ends_with("packed-refs.new"));
+        on_top
+            .chain(refs.filter(ends_in("lock")))
+            .chain(of_packs)
+            .for_each(|leftover| remove(&leftover));
     })
     .await;
 }
 
-/// Removes the objects of pushes that were not accepted, which may be gigabytes: git leaves them when it is asked to end.
+/// Removes the objects of pushes that were not accepted, which may be gigabytes: git leaves them
+/// when it is asked to end.
 pub async fn remove_pushes(git_dir: &Path) {
     let objects = git_dir.join("objects");
-    run_blocking(move || below(&objects).filter(|path| begins(path, &["tmp_objdir-"])).for_each(|push| remove(&push))).await;
+    run_blocking(move || {
+        below(&objects).filter(|path| begins(path, &["tmp_objdir-"])).for_each(|push| remove(&push))
+    })
+    .await;
 }
 
 /// Removes unfinished packs.
 pub async fn remove_half_packs(git_dir: &Path) {
     let packs = git_dir.join("objects/pack");
-    run_blocking(move || below(&packs).filter(|path| begins(path, &["tmp_", ".tmp-"])).for_each(|half| remove(&half))).await;
+    run_blocking(move || {
+        below(&packs).filter(|path| begins(path, &["tmp_", ".tmp-"])).for_each(|half| remove(&half))
+    })
+    .await;
 }
 
 /// All of these, in every repository below `root`. Errors: the disk.
@@ -69,8 +87,12 @@ fn remove(path: &Path) {
         return;
     }
     match swell_system::removal::remove_tree(path) {
-        Ok(()) => tracing::warn!(path = %path.display(), "removed leftovers of a killed git command"),
+        Ok(()) => {
+            tracing::warn!(path = %path.display(), "removed leftovers of a killed git command")
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => tracing::warn!(%error, path = %path.display(), "failed to remove leftovers of a git command"),
+        Err(error) => {
+            tracing::warn!(%error, path = %path.display(), "failed to remove leftovers of a git command")
+        }
     }
 }

@@ -1,10 +1,15 @@
-//! Git as a client: the git command, mirrors of repositories, bundles. Must not know of Raft, HTTP or builds.
+//! Git as a client: the git command, mirrors of repositories, bundles. Must not know of Raft, HTTP
+//! or builds.
 //!
-//! - `command`: runs git, with a time-out and bounded output; `process`, `vfork`: its processes, and how they start
-//! - `confinement`, `jail`: what a git command can reach; `files`: files that it shares with this process
-//! - `sources`: the addresses that the operator allows, and their credentials; `key_file`: keys for ssh
+//! - `command`: runs git, with a time-out and bounded output; `process`, `vfork`: its processes,
+//!   and how they start
+//! - `confinement`, `jail`: what a git command can reach; `files`: files that it shares with this
+//!   process
+//! - `sources`: the addresses that the operator allows, and their credentials; `key_file`: keys for
+//!   ssh
 //! - `commit_files`: reads files of commits without a check-out
-//! - `mirror`: remote repositories, fetched once a machine and then read locally; submodules and LFS
+//! - `mirror`: remote repositories, fetched once a machine and then read locally; submodules and
+//!   LFS
 //! - `packs`: keeps the packs of a mirror few
 //! - `bundle`: a push's new objects as one file
 //! - `names`: checks object ids and names of refs

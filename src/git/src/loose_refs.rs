@@ -1,4 +1,5 @@
-//! Keeps few the refs that have a file of their own: every fetch and push reads all of those. Knows nothing of other processes.
+//! Keeps few the refs that have a file of their own: every fetch and push reads all of those. Knows
+//! nothing of other processes.
 
 use std::path::Path;
 
@@ -14,11 +15,17 @@ pub async fn are_many(git_dir: &Path) -> bool {
     tokio::task::spawn_blocking(|| files().nth(LOOSE_MAX).is_some()).await.unwrap_or(false)
 }
 
-/// Moves all refs into one file. It locks each of them, so the caller makes sure that nobody changes refs or removes locks meanwhile.
-/// After a failure all locks are removed, so that the next attempt finds none in its way.
+/// Moves all refs into one file. It locks each of them, so the caller makes sure that nobody
+/// changes refs or removes locks meanwhile. After a failure all locks are removed, so that the next
+/// attempt finds none in its way.
 pub async fn pack(git: &Git, git_dir: &Path) -> Result<(), GitError> {
     let git = git.clone().without_grace();
-    let packed = git.command("packing refs").in_repository(git_dir).args(["pack-refs", "--all"]).run_ok().await;
+    let packed = git
+        .command("packing refs")
+        .in_repository(git_dir)
+        .args(["pack-refs", "--all"])
+        .run_ok()
+        .await;
     if packed.is_err() {
         leftovers::remove_locks(git_dir).await;
     }

@@ -1,4 +1,5 @@
-//! Mirrors of remote repositories: fetched once a machine, then read locally. Knows nothing of builds.
+//! Mirrors of remote repositories: fetched once a machine, then read locally. Knows nothing of
+//! builds.
 
 mod lfs;
 mod logins;
@@ -26,7 +27,9 @@ use crate::{
     leftovers, loose_refs, packs,
     sources::{GitSettings, Remote, Sources},
 };
-use swell_model::{digest::Digest, interfaces::SecretSource, repository::CommitId, units::ByteSize};
+use swell_model::{
+    digest::Digest, interfaces::SecretSource, repository::CommitId, units::ByteSize,
+};
 
 /// Time to list a repository's refs, which is done often and for many repositories.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,7 +40,8 @@ const USED: &str = "groundswell-used";
 /// The beginning of the name of a check-out's pack.
 const COPIED_PACK: &str = ".git/objects/pack/pack";
 /// A fetch that does nothing besides.
-const FETCH: [&str; 5] = ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-maintenance"];
+const FETCH: [&str; 5] =
+    ["fetch", "--quiet", "--no-tags", "--no-write-fetch-head", "--no-auto-maintenance"];
 
 /// What may happen in a mirror one at a time. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -62,7 +66,10 @@ pub struct Mirrors {
 
 impl std::fmt::Debug for Mirrors {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Mirrors").field("root", &self.root).field("sources", &self.sources).finish_non_exhaustive()
+        f.debug_struct("Mirrors")
+            .field("root", &self.root)
+            .field("sources", &self.sources)
+            .finish_non_exhaustive()
     }
 }
 
@@ -83,7 +90,8 @@ pub struct Checkout {
     pub committed_at_s: u64,
 }
 
-/// One repository's bare mirror on this machine. One that a power cut damaged is fetched anew when git fails on it. Cheap to clone.
+/// One repository's bare mirror on this machine. One that a power cut damaged is fetched anew when
+/// git fails on it. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Mirror {
     remote: Remote,
@@ -98,29 +106,49 @@ impl Mirrors {
     pub async fn open(root: impl Into<PathBuf>) -> Result<Self, GitError> {
         let git = Git::with_config_in(&root.into()).await?.without_grace();
         let size_max = GitSettings::default().mirror_size_max;
-        Ok(Self { root: git.folder().to_owned(), git, sources: Arc::default(), secrets: None, size_max, turns: Arc::default() })
+        Ok(Self {
+            root: git.folder().to_owned(),
+            git,
+            sources: Arc::default(),
+            secrets: None,
+            size_max,
+            turns: Arc::default(),
+        })
     }
 
-    /// Follows the operator's settings instead of the defaults, and reads the credentials that they name. Errors: `Settings`; the disk.
+    /// Follows the operator's settings instead of the defaults, and reads the credentials that they
+    /// name. Errors: `Settings`; the disk.
     pub fn with_settings(self, settings: &GitSettings) -> Result<Self, GitError> {
-        Ok(Self { sources: Arc::new(Sources::new(settings, &self.git)?), size_max: settings.mirror_size_max, ..self })
+        Ok(Self {
+            sources: Arc::new(Sources::new(settings, &self.git)?),
+            size_max: settings.mirror_size_max,
+            ..self
+        })
     }
 
-    /// Checks that this machine may fetch from `url`, without looking there. Errors: `Address`, `NotAllowed`.
+    /// Checks that this machine may fetch from `url`, without looking there. Errors: `Address`,
+    /// `NotAllowed`.
     pub fn check(&self, url: &str) -> Result<(), GitError> {
         self.sources.remote(url).map(drop)
     }
 
-    /// The mirror of the repository at `url`, empty at first. `cluster_token` is given where `url` is at a server of this cluster, and never
-    /// with an address that a developer wrote: the operator's rules do not apply then.
+    /// The mirror of the repository at `url`, empty at first. `cluster_token` is given where `url`
+    /// is at a server of this cluster, and never with an address that a developer wrote: the
+    /// operator's rules do not apply then.
     ///
     /// Errors: as of [`Self::check`]; the disk.
     pub async fn of(&self, url: &str, cluster_token: Option<String>) -> Result<Mirror, GitError> {
         // A hosted repository is the same at whichever address the cluster is reached.
         let hosted = url.splitn(4, '/').nth(3).filter(|_| cluster_token.is_some());
-        let remote = cluster_token.map_or_else(|| self.sources.remote(url), |token| Remote::of_cluster(url, &token))?;
+        let remote = cluster_token
+            .map_or_else(|| self.sources.remote(url), |token| Remote::of_cluster(url, &token))?;
         let name = Digest::of(
-            format!("{}\n{}", hosted.map_or_else(|| remote.address.to_string(), str::to_owned), remote.identity).as_bytes(),
+            format!(
+                "{}\n{}",
+                hosted.map_or_else(|| remote.address.to_string(), str::to_owned),
+                remote.identity
+            )
+            .as_bytes(),
         )
         .hex()[..32]
             .to_owned();
@@ -130,7 +158,8 @@ impl Mirrors {
             let one = || Arc::new(Semaphore::new(1));
             turns.entry(name).or_insert_with(|| Turns { fetching: one(), merging: one() }).clone()
         };
-        let mirror = Mirror { remote, size_max: self.size_max, git_dir, git: self.git.clone(), turns };
+        let mirror =
+            Mirror { remote, size_max: self.size_max, git_dir, git: self.git.clone(), turns };
         mirror.create().await?;
         if let Err(error) = files::touch(&mirror.git_dir.join(USED)).await {
             tracing::warn!(%error, url = %mirror.url(), "failed to note that a mirror is used");
@@ -144,15 +173,28 @@ impl Mirrors {
     }
 
     /// The same for its branches, and the refs that match one of `patterns`.
-    pub async fn ls_remote_with(&self, url: &str, patterns: &[&str]) -> Result<RemoteRefs, GitError> {
-        let listing = self.sources.remote(url)?.reach(self.git.command("listing its refs").args(["ls-remote", "--symref"]));
-        let listing =
-            listing.args(["HEAD", "refs/heads/*"]).args(patterns).timeout(LISTING_TIMEOUT).stdout_bytes_max(LISTING_BYTES_MAX);
-        Ok(parse_listing(&String::from_utf8_lossy(&ask_remote(listing, url, "listing its refs").await?)))
+    pub async fn ls_remote_with(
+        &self,
+        url: &str,
+        patterns: &[&str],
+    ) -> Result<RemoteRefs, GitError> {
+        let listing = self
+            .sources
+            .remote(url)?
+            .reach(self.git.command("listing its refs").args(["ls-remote", "--symref"]));
+        let listing = listing
+            .args(["HEAD", "refs/heads/*"])
+            .args(patterns)
+            .timeout(LISTING_TIMEOUT)
+            .stdout_bytes_max(LISTING_BYTES_MAX);
+        Ok(parse_listing(&String::from_utf8_lossy(
+            &ask_remote(listing, url, "listing its refs").await?,
+        )))
     }
 }
 
-/// `ref: refs/heads/main\tHEAD`, then lines of id, tab, name; `name^{}` is what the tag `name` points to.
+/// `ref: refs/heads/main\tHEAD`, then lines of id, tab, name; `name^{}` is what the tag `name`
+/// points to.
 fn parse_listing(listing: &str) -> RemoteRefs {
     let mut found = RemoteRefs::default();
     for line in listing.lines() {
@@ -172,7 +214,11 @@ fn parse_listing(listing: &str) -> RemoteRefs {
 
 async fn ask_remote(invocation: Invocation, url: &str, what: &str) -> Result<Vec<u8>, GitError> {
     let output = invocation.run().await?;
-    if output.success { Ok(output.stdout) } else { Err(GitError::of_remote(url, what, &output.stderr)) }
+    if output.success {
+        Ok(output.stdout)
+    } else {
+        Err(GitError::of_remote(url, what, &output.stderr))
+    }
 }
 
 impl Mirror {
@@ -186,7 +232,8 @@ impl Mirror {
         if is_there().await.unwrap_or(false) {
             return Ok(());
         }
-        let (new, damaged) = (self.git_dir.with_extension("new"), self.git_dir.with_extension("damaged"));
+        let (new, damaged) =
+            (self.git_dir.with_extension("new"), self.git_dir.with_extension("damaged"));
         remove(&new).await?;
         remove(&damaged).await?;
         self.git.init(&new, "main").await?;
@@ -201,7 +248,8 @@ impl Mirror {
         self.git.command(what).in_repository(&self.git_dir)
     }
 
-    /// Updates branches and tags to those of the remote. Refs that are gone there are removed; their commits stay for a while.
+    /// Updates branches and tags to those of the remote. Refs that are gone there are removed;
+    /// their commits stay for a while.
     ///
     /// Errors: `NoRepository`, `Unreachable`, `Denied`, `TooLarge`, `TimedOut`, `Failed`.
     pub async fn fetch(&self) -> Result<(), GitError> {
@@ -219,11 +267,14 @@ impl Mirror {
         if self.has(commit).await? {
             return Ok(());
         }
-        // No ref keeps it, which every later fetch would read: it stays for two weeks, and who needs it later fetches it again.
+        // No ref keeps it, which every later fetch would read: it stays for two weeks, and who
+        // needs it later fetches it again.
         match self.fetch_refs(&[commit.as_str()]).await {
             Err(GitError::Failed { .. }) => Err(self.not_found(commit.as_str())),
             // Some remotes say that they lack the commit, and then break their answer off.
-            Err(GitError::Unreachable { detail, .. }) if misses_objects(&detail) => Err(self.not_found(commit.as_str())),
+            Err(GitError::Unreachable { detail, .. }) if misses_objects(&detail) => {
+                Err(self.not_found(commit.as_str()))
+            }
             fetched => fetched,
         }
     }
@@ -237,7 +288,8 @@ impl Mirror {
         if self.renew_after(&fetched).await? { self.try_fetch(refspecs).await } else { fetched }
     }
 
-    /// Makes the mirror anew, with nothing in it, where `result` is a failure that damage explains and it is damaged. Returns whether it did.
+    /// Makes the mirror anew, with nothing in it, where `result` is a failure that damage explains
+    /// and it is damaged. Returns whether it did.
     async fn renew_after<T>(&self, result: &Result<T, GitError>) -> Result<bool, GitError> {
         if !matches!(result, Err(error) if error.may_be_damage()) {
             return Ok(false);
@@ -245,7 +297,8 @@ impl Mirror {
         self.renew_if(is_damaged(&self.git, &self.git_dir)).await
     }
 
-    /// Makes the mirror anew, with nothing in it, if `is_due` says so while nobody changes it. Returns whether it did.
+    /// Makes the mirror anew, with nothing in it, if `is_due` says so while nobody changes it.
+    /// Returns whether it did.
     async fn renew_if(&self, is_due: impl Future<Output = bool>) -> Result<bool, GitError> {
         {
             let _no_merge = self.turns.merging.acquire().await.ok();
@@ -257,14 +310,17 @@ impl Mirror {
             // Under another name first: what is half removed must not be taken for a mirror.
             let aside = self.git_dir.with_extension("damaged");
             remove(&aside).await?;
-            tokio::fs::rename(&self.git_dir, &aside).await.map_err(GitError::io("set aside", &self.git_dir))?;
+            tokio::fs::rename(&self.git_dir, &aside)
+                .await
+                .map_err(GitError::io("set aside", &self.git_dir))?;
         }
         self.create().await?;
         Ok(true)
     }
 
     async fn try_fetch(&self, refspecs: &[&str]) -> Result<(), GitError> {
-        // Never closed, so this cannot fail; a failure would only mean that two fetches run at once.
+        // Never closed, so this cannot fail; a failure would only mean that two fetches run at
+        // once.
         let _one_at_a_time = self.turns.fetching.acquire().await.ok();
         // What is unfinished now was left by a killed git. Check-outs only read.
         leftovers::remove_locks(&self.git_dir).await;
@@ -283,8 +339,8 @@ impl Mirror {
         Ok(())
     }
 
-    /// Merges packs in a task of its own, so that others fetch meanwhile, unless one does already. To be called by whoever may fetch, as refs
-    /// are packed first.
+    /// Merges packs in a task of its own, so that others fetch meanwhile, unless one does already.
+    /// To be called by whoever may fetch, as refs are packed first.
     async fn merge_packs(&self) {
         let Ok(turn) = Arc::clone(&self.turns.merging).try_acquire_owned() else { return };
         if let Err(error) = loose_refs::pack(&self.git, &self.git_dir).await {
@@ -305,15 +361,26 @@ impl Mirror {
 
     /// Whether `commit` was fetched. Does not ask the remote, and waits for no fetch.
     pub async fn has(&self, commit: &CommitId) -> Result<bool, GitError> {
-        let check = self.local("looking for a commit").args(["cat-file", "-e", &format!("{commit}^{{commit}}")]);
+        let check = self.local("looking for a commit").args([
+            "cat-file",
+            "-e",
+            &format!("{commit}^{{commit}}"),
+        ]);
         Ok(check.run().await?.success)
     }
 
     /// A file of a commit, at most `bytes_max` bytes; links are not followed.
     ///
-    /// Errors: `PathNotFound` (also for folders, links and submodules), `TooLarge`, `Invalid`, `RefNotFound`.
-    pub async fn file_at(&self, commit: &CommitId, path: &str, bytes_max: usize) -> Result<Vec<u8>, GitError> {
-        let is_inside = !path.is_empty() && path.split('/').all(|part| !matches!(part, "" | "." | ".."));
+    /// Errors: `PathNotFound` (also for folders, links and submodules), `TooLarge`, `Invalid`,
+    /// `RefNotFound`.
+    pub async fn file_at(
+        &self,
+        commit: &CommitId,
+        path: &str,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, GitError> {
+        let is_inside =
+            !path.is_empty() && path.split('/').all(|part| !matches!(part, "" | "." | ".."));
         if !is_inside || path.contains('\0') {
             return Err(GitError::Invalid {
                 text: path.to_owned(),
@@ -333,27 +400,48 @@ impl Mirror {
         CommitFiles { git: self.git.clone(), git_dir: self.git_dir.clone(), name: self.url() }
     }
 
-    async fn read_file(&self, commit: &CommitId, path: &str, bytes_max: usize) -> Result<Vec<u8>, GitError> {
+    async fn read_file(
+        &self,
+        commit: &CommitId,
+        path: &str,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, GitError> {
         let files = self.commit_files();
-        let mut found = Err(GitError::PathNotFound { commit: commit.short().to_owned(), path: path.to_owned() });
+        let mut found = Err(GitError::PathNotFound {
+            commit: commit.short().to_owned(),
+            path: path.to_owned(),
+        });
         let keep = |_: &str, content: Option<&[u8]>| {
-            found = content.map(<[u8]>::to_vec).ok_or_else(|| GitError::TooLarge { what: format!("`{path}`"), bytes_max });
+            found = content
+                .map(<[u8]>::to_vec)
+                .ok_or_else(|| GitError::TooLarge { what: format!("`{path}`"), bytes_max });
         };
         files.files_at(commit, &[path], bytes_max, keep).await?;
         found
     }
 
-    /// The commit that `id` names, also through a tag, and when it was made, in seconds since 1970. Errors: `RefNotFound`.
+    /// The commit that `id` names, also through a tag, and when it was made, in seconds since 1970.
+    /// Errors: `RefNotFound`.
     async fn read_commit(&self, id: &CommitId) -> Result<(CommitId, u64), GitError> {
-        let show = self.local("reading a commit").args(["log", "-1", "--no-show-signature", "--format=%H %ct", id.as_str()]);
+        let show = self.local("reading a commit").args([
+            "log",
+            "-1",
+            "--no-show-signature",
+            "--format=%H %ct",
+            id.as_str(),
+        ]);
         let output = show.run().await?;
         let text = String::from_utf8_lossy(&output.stdout);
-        let read = text.trim().split_once(' ').and_then(|(commit, at_s)| commit.parse().ok().zip(at_s.parse().ok()));
+        let read = text
+            .trim()
+            .split_once(' ')
+            .and_then(|(commit, at_s)| commit.parse().ok().zip(at_s.parse().ok()));
         read.filter(|_| output.success).ok_or_else(|| self.not_found(id.as_str()))
     }
 
-    /// Checks `commit` out to `dest`, which must be absent or empty: a repository of its own, one commit deep, independent of the
-    /// mirror and owned by git's user. Submodules and LFS files stay pointers. After a failure `dest` is incomplete: remove it.
+    /// Checks `commit` out to `dest`, which must be absent or empty: a repository of its own, one
+    /// commit deep, independent of the mirror and owned by git's user. Submodules and LFS files
+    /// stay pointers. After a failure `dest` is incomplete: remove it.
     ///
     /// Errors: `RefNotFound`, `Failed`, `Io`, `TimedOut`.
     pub async fn checkout(&self, commit: &CommitId, dest: &Path) -> Result<Checkout, GitError> {
@@ -377,12 +465,20 @@ impl Mirror {
         self.copy_commit(commit, dest).await
     }
 
-    /// Adds the earlier commits of `commit`, and their tags as the remote has them now, to its checkout in `dest`.
+    /// Adds the earlier commits of `commit`, and their tags as the remote has them now, to its
+    /// checkout in `dest`.
     pub async fn add_history(&self, commit: &CommitId, dest: &Path) -> Result<(), GitError> {
         self.fetch().await?;
         let dest = &tokio::fs::canonicalize(dest).await.map_err(GitError::io("locate", dest))?;
-        let list = ["for-each-ref", "--format=%(objectname) %(refname)", "--merged", commit.as_str(), "refs/tags"];
-        let tags = String::from_utf8_lossy(&self.local("listing tags").args(list).run_ok().await?).into_owned();
+        let list = [
+            "for-each-ref",
+            "--format=%(objectname) %(refname)",
+            "--merged",
+            commit.as_str(),
+            "refs/tags",
+        ];
+        let tags = String::from_utf8_lossy(&self.local("listing tags").args(list).run_ok().await?)
+            .into_owned();
         let ids = tags.lines().filter_map(|line| line.split(' ').next()).chain([commit.as_str()]);
         files::remove(&dest.join(".git/shallow")).await?;
         self.copy_objects(ids.map(|id| format!("{id}\n")).collect(), dest).await?;
@@ -391,19 +487,40 @@ impl Mirror {
         self.git.hand_over(&refs)
     }
 
-    /// Packs the objects that the lines of `ids` lead to into the repository at `dest`. Returns the path of the pack within it.
+    /// Packs the objects that the lines of `ids` lead to into the repository at `dest`. Returns the
+    /// path of the pack within it.
     async fn copy_objects(&self, ids: String, dest: &Path) -> Result<String, GitError> {
         let objects = [("GIT_ALTERNATE_OBJECT_DIRECTORIES", quoted(&self.git_dir.join("objects")))];
-        let copy = self.git.command("copying a commit").writing(dest).timeout(NETWORK_TIMEOUT).args(["-C"]).args([dest]);
+        let copy = self
+            .git
+            .command("copying a commit")
+            .writing(dest)
+            .timeout(NETWORK_TIMEOUT)
+            .args(["-C"])
+            .args([dest]);
         let copy = copy.reading(&self.git_dir).envs(objects).stdin(ids);
         // The files that are checked out are not synced either.
-        let copy = copy.args(["-c", "core.fsync=none", "pack-objects", "--quiet", "--revs", "--window=0", COPIED_PACK]);
-        Ok(format!("{COPIED_PACK}-{}.pack", String::from_utf8_lossy(&copy.run_ok().await?).trim_end()))
+        let copy = copy.args([
+            "-c",
+            "core.fsync=none",
+            "pack-objects",
+            "--quiet",
+            "--revs",
+            "--window=0",
+            COPIED_PACK,
+        ]);
+        Ok(format!(
+            "{COPIED_PACK}-{}.pack",
+            String::from_utf8_lossy(&copy.run_ok().await?).trim_end()
+        ))
     }
 
-    /// Takes few commands in a row, as each takes milliseconds to start: a shallow fetch alone would be seven.
+    /// Takes few commands in a row, as each takes milliseconds to start: a shallow fetch alone
+    /// would be seven.
     async fn copy_commit(&self, id: &CommitId, dest: &Path) -> Result<Checkout, GitError> {
-        let at = |what: &str| self.git.command(what).writing(dest).timeout(NETWORK_TIMEOUT).args(["-C"]).args([dest]);
+        let at = |what: &str| {
+            self.git.command(what).writing(dest).timeout(NETWORK_TIMEOUT).args(["-C"]).args([dest])
+        };
         let init = at("preparing a check-out").args(["init", "--quiet", "--template="]);
         let (read, created) = tokio::join!(self.read_commit(id), init.run_ok());
         let ((commit, committed_at_s), _) = (read?, created?);
@@ -414,7 +531,13 @@ impl Mirror {
         let pack = self.copy_objects(format!("{commit}\n"), dest).await?;
         // Neither of the other two commands compares what an object holds with its id.
         let verify = at("verifying a commit").args(["index-pack", "--verify", &pack]);
-        let checkout = at("checking out").args(["checkout", "--quiet", "--force", "--detach", commit.as_str()]);
+        let checkout = at("checking out").args([
+            "checkout",
+            "--quiet",
+            "--force",
+            "--detach",
+            commit.as_str(),
+        ]);
         let (verified, checked_out) = tokio::join!(verify.run_ok(), checkout.run_ok());
         verified.and(checked_out).map(|_| Checkout { commit: id.clone(), committed_at_s })
     }
@@ -422,8 +545,16 @@ impl Mirror {
 
 /// `path` as an entry of a list that git splits at colons.
 fn quoted(path: &Path) -> OsString {
-    let escaped = |byte: &u8| matches!(byte, b'"' | b'\\').then_some(b'\\').into_iter().chain([*byte]);
-    OsString::from_vec([b"\"", &path.as_os_str().as_bytes().iter().flat_map(escaped).collect::<Vec<_>>()[..], b"\""].concat())
+    let escaped =
+        |byte: &u8| matches!(byte, b'"' | b'\\').then_some(b'\\').into_iter().chain([*byte]);
+    OsString::from_vec(
+        [
+            b"\"",
+            &path.as_os_str().as_bytes().iter().flat_map(escaped).collect::<Vec<_>>()[..],
+            b"\"",
+        ]
+        .concat(),
+    )
 }
 
 #[cfg(test)]

@@ -13,7 +13,8 @@ pub fn parse_or_none(text: &str) -> Result<Option<CommitId>, IdError> {
 
 /// Whether git accepts this as a reference's name, or as the end of one (git-check-ref-format(1)).
 pub fn is_ref_name(name: &str) -> bool {
-    let is_component = |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
+    let is_component =
+        |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
     name.len() <= REF_NAME_BYTES_MAX
         && name.split('/').all(is_component)
         && !name.starts_with('-')
@@ -21,12 +22,16 @@ pub fn is_ref_name(name: &str) -> bool {
         && !name.contains("..")
         && !name.contains("@{")
         && name != "@"
-        && !name.chars().any(|c| c.is_ascii_control() || matches!(c, ' ' | '~' | '^' | ':' | '?' | '*' | '[' | '\\'))
+        && !name.chars().any(|c| {
+            c.is_ascii_control() || matches!(c, ' ' | '~' | '^' | ':' | '?' | '*' | '[' | '\\')
+        })
 }
 
 /// Whether two refs cannot exist together, since git may store `a/b` as a file in a folder `a`.
 pub fn exclude_each_other(a: &str, b: &str) -> bool {
-    let is_below = |folder: &str, name: &str| name.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
+    let is_below = |folder: &str, name: &str| {
+        name.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'))
+    };
     is_below(a, b) || is_below(b, a)
 }
 
@@ -49,9 +54,10 @@ mod tests {
         for good in ["main", "refs/heads/feature/x-1", "v1.2.3", "übung"] {
             assert!(is_ref_name(good), "{good}");
         }
-        for bad in
-            ["", "-x", "a..b", "a//b", "/a", "a/", ".a", "a/.b", "a.lock", "a.lock/b", "a b", "a^", "a:b", "a@{1}", "@", "a\n"]
-        {
+        for bad in [
+            "", "-x", "a..b", "a//b", "/a", "a/", ".a", "a/.b", "a.lock", "a.lock/b", "a b", "a^",
+            "a:b", "a@{1}", "@", "a\n",
+        ] {
             assert!(!is_ref_name(bad), "{bad}");
         }
         assert!(exclude_each_other("refs/heads/a", "refs/heads/a/b"));

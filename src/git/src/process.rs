@@ -1,4 +1,5 @@
-//! A command's processes from their start to their end, of which none is left behind. Knows nothing of git.
+//! A command's processes from their start to their end, of which none is left behind. Knows nothing
+//! of git.
 
 use std::{
     io,
@@ -59,19 +60,34 @@ impl From<Command> for Prepared {
 }
 
 impl Prepared {
-    /// Starts it and closes this process's copies of its files. On a blocking thread: confining takes a millisecond or more.
+    /// Starts it and closes this process's copies of its files. On a blocking thread: confining
+    /// takes a millisecond or more.
     pub async fn spawn(self) -> Result<Child, GitError> {
-        tokio::task::spawn_blocking(|| self.start()).await.map_err(io::Error::other).flatten().map_err(GitError::Start)
+        tokio::task::spawn_blocking(|| self.start())
+            .await
+            .map_err(io::Error::other)
+            .flatten()
+            .map_err(GitError::Start)
     }
 
     fn start(self) -> io::Result<Child> {
-        let ((input, stdin), (stdout, output), (stderr, errors)) = (io::pipe()?, io::pipe()?, io::pipe()?);
+        let ((input, stdin), (stdout, output), (stderr, errors)) =
+            (io::pipe()?, io::pipe()?, io::pipe()?);
         let pipes = [Some(input.into()), Some(output.into()), Some(errors.into()), None];
-        let files: Vec<OwnedFd> = self.files.into_iter().zip(pipes).filter_map(|(given, pipe)| given.or(pipe)).collect();
-        let leader = Leader { pid: vfork::start(&self.command, &files, self.confine.as_ref())?, status: None };
+        let files: Vec<OwnedFd> =
+            self.files.into_iter().zip(pipes).filter_map(|(given, pipe)| given.or(pipe)).collect();
+        let leader = Leader {
+            pid: vfork::start(&self.command, &files, self.confine.as_ref())?,
+            status: None,
+        };
         // SAFETY: only numbers go in, and the descriptor that comes out is new.
-        let ended =
-            unsafe { OwnedFd::from_raw_fd(Errno::result(libc::syscall(libc::SYS_pidfd_open, leader.pid.as_raw(), 0))? as RawFd) };
+        let ended = unsafe {
+            OwnedFd::from_raw_fd(Errno::result(libc::syscall(
+                libc::SYS_pidfd_open,
+                leader.pid.as_raw(),
+                0,
+            ))? as RawFd)
+        };
         // SAFETY: it owns the descriptor, and nothing replaces that.
         let ended = unsafe { AsyncFd::register(ended) }?;
         Ok(Child {
@@ -83,8 +99,9 @@ impl Prepared {
     }
 }
 
-/// A command and all its processes. When dropped before [`Self::wait`] has returned, they are asked to end, and killed after the grace
-/// period: a git that is killed at once leaves its locks. One that is asked just as it installs its signal handler never ends by itself.
+/// A command and all its processes. When dropped before [`Self::wait`] has returned, they are asked
+/// to end, and killed after the grace period: a git that is killed at once leaves its locks. One
+/// that is asked just as it installs its signal handler never ends by itself.
 pub struct ProcessGroup {
     /// Readable once the command has ended.
     ended: AsyncFd<OwnedFd>,
@@ -93,7 +110,8 @@ pub struct ProcessGroup {
     grace: Duration,
 }
 
-/// The first process. Until it is reaped its id, which is the group's, is not reused; dropped before that, it kills the group.
+/// The first process. Until it is reaped its id, which is the group's, is not reused; dropped
+/// before that, it kills the group.
 struct Leader {
     pid: Pid,
     status: Option<ExitStatus>,
@@ -116,7 +134,11 @@ impl ProcessGroup {
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
         let grace = self.grace;
-        let Some(leader) = self.leader.take().filter(|leader| leader.status.is_none() && !grace.is_zero()) else { return };
+        let Some(leader) =
+            self.leader.take().filter(|leader| leader.status.is_none() && !grace.is_zero())
+        else {
+            return;
+        };
         leader.signal_group(Signal::SIGTERM);
         // Without a runtime nothing can wait, so it is killed at once.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -132,7 +154,11 @@ impl Leader {
     fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
         let mut status = 0;
         // SAFETY: `status` outlives the call.
-        if self.status.is_none() && Errno::result(unsafe { libc::waitpid(self.pid.as_raw(), &mut status, libc::WNOHANG) })? != 0 {
+        if self.status.is_none()
+            && Errno::result(unsafe {
+                libc::waitpid(self.pid.as_raw(), &mut status, libc::WNOHANG)
+            })? != 0
+        {
             self.status = Some(ExitStatus::from_raw(status));
         }
         Ok(self.status)
@@ -153,7 +179,8 @@ impl Drop for Leader {
         let pid = self.pid;
         // A process that waits for a disk may take long to die.
         if matches!(self.try_wait(), Ok(None))
-            && let Err(error) = thread::Builder::new().name("reap-git".to_owned()).spawn(move || waitpid(pid, None))
+            && let Err(error) =
+                thread::Builder::new().name("reap-git".to_owned()).spawn(move || waitpid(pid, None))
         {
             tracing::warn!(%error, %pid, "failed to reap a git command");
         }

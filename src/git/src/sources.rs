@@ -1,5 +1,5 @@
-//! The sources that this machine's operator allows, and the credentials for them: the table `[git]` of a server's or runner's file. Knows
-//! nothing of mirrors.
+//! The sources that this machine's operator allows, and the credentials for them: the table `[git]`
+//! of a server's or runner's file. Knows nothing of mirrors.
 
 use std::{
     fmt,
@@ -19,20 +19,26 @@ use swell_model::{
     units::ByteSize,
 };
 
-/// Ssh without the settings, keys and agent of the user who runs this process. The variables are expanded by git's shell.
+/// Ssh without the settings, keys and agent of the user who runs this process. The variables are
+/// expanded by git's shell.
 const SSH: &str = "ssh -F none -oBatchMode=yes -oConnectTimeout=15 -oStrictHostKeyChecking=yes -oUpdateHostKeys=no -oIdentitiesOnly=yes \
                    -oIdentityFile=\"'${SWELL_KEY:-none}'\" -oUserKnownHostsFile=\"'${SWELL_KNOWN_HOSTS:-/dev/null}'\"";
 
-/// Reads the one local repository that was named although another user owns it. Git passes no `-c` on to this process.
-const UPLOAD_PACK: &str =
-    "--upload-pack=git -c safe.directory=\"$SWELL_SOURCE\" -c safe.directory=\"$SWELL_SOURCE/.git\" upload-pack";
+/// Reads the one local repository that was named although another user owns it. Git passes no `-c`
+/// on to this process.
+const UPLOAD_PACK: &str = "--upload-pack=git -c safe.directory=\"$SWELL_SOURCE\" -c safe.directory=\"$SWELL_SOURCE/.git\" upload-pack";
 
 /// Answers `git-lfs` with the user and password in its environment.
-const CREDENTIAL_HELPER: &str = r#"!f() { printf 'username=%s\npassword=%s\n' "$SWELL_USER" "$SWELL_PASSWORD"; }; f"#;
+const CREDENTIAL_HELPER: &str =
+    r#"!f() { printf 'username=%s\npassword=%s\n' "$SWELL_USER" "$SWELL_PASSWORD"; }; f"#;
 
 /// Places of the system's authorities, by distribution.
-const SYSTEM_AUTHORITIES: [&str; 4] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
+const SYSTEM_AUTHORITIES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
 
 /// The user name that goes with a token; the common forges accept it.
 const TOKEN_USER: &str = "oauth2";
@@ -82,7 +88,8 @@ pub struct CredentialSettings {
 #[derive(Clone)]
 enum Access {
     Anonymous,
-    /// The local root that it lies in. All of it is granted, so that no link within it decides what is.
+    /// The local root that it lies in. All of it is granted, so that no link within it decides what
+    /// is.
     Root(PathBuf),
     Password {
         user: String,
@@ -133,20 +140,28 @@ impl Sources {
             sources.roots.push(local_root(root, git).map_err(wrong("local_roots"))?);
         }
         for root in &settings.http_roots {
-            sources.roots.push(prefix(root, &[Transport::Http], "http://git.internal").map_err(wrong("http_roots"))?);
+            sources.roots.push(
+                prefix(root, &[Transport::Http], "http://git.internal")
+                    .map_err(wrong("http_roots"))?,
+            );
         }
         for given in &settings.credentials {
             sources.credentials.push(credential(given).map_err(wrong("credential"))?);
         }
-        sources.authorities =
-            settings.ca_file.as_deref().map(|site| authorities(site, git)).transpose().map_err(wrong("ca_file"))?;
+        sources.authorities = settings
+            .ca_file
+            .as_deref()
+            .map(|site| authorities(site, git))
+            .transpose()
+            .map_err(wrong("ca_file"))?;
         Ok(sources)
     }
 
     pub fn with_logins(&self, opened: OpenLogins) -> Result<Self, GitError> {
         let mut logins = Vec::new();
         for (login, value) in opened {
-            let known_hosts: String = login.host_keys.iter().map(|key| format!("* {key}\n")).collect();
+            let known_hosts: String =
+                login.host_keys.iter().map(|key| format!("* {key}\n")).collect();
             let origin = format!("secret {}", login.secret);
             logins.push(Remote::private(
                 login.address.parse()?,
@@ -163,20 +178,28 @@ impl Sources {
         Self { roots: self.roots.clone(), authorities: self.authorities.clone(), ..Self::default() }
     }
 
-    /// Decides by the text of `url` alone, so that a refusal does not tell what exists. The credential with the longest prefix applies.
+    /// Decides by the text of `url` alone, so that a refusal does not tell what exists. The
+    /// credential with the longest prefix applies.
     pub fn remote(&self, url: &str) -> Result<Remote, GitError> {
         let address: Address = url.parse()?;
         let root = self.roots.iter().find(|root| address.is_below(root));
         let credential = [&self.logins, &self.credentials].into_iter().find_map(|credentials| {
-            let above = credentials.iter().filter(|credential| address.is_below(&credential.address));
+            let above =
+                credentials.iter().filter(|credential| address.is_below(&credential.address));
             above.max_by_key(|credential| credential.address.as_str().len())
         });
         let authorities = self.authorities.clone();
         let access = match (address.transport(), root, credential) {
-            (Transport::File, None, _) => return Err(GitError::NotAllowed { url: url.to_owned(), key: "local_roots" }),
-            (Transport::Http, None, _) => return Err(GitError::NotAllowed { url: url.to_owned(), key: "http_roots" }),
+            (Transport::File, None, _) => {
+                return Err(GitError::NotAllowed { url: url.to_owned(), key: "local_roots" });
+            }
+            (Transport::Http, None, _) => {
+                return Err(GitError::NotAllowed { url: url.to_owned(), key: "http_roots" });
+            }
             (Transport::File, Some(root), _) => Access::Root(root.as_str().into()),
-            (.., Some(credential)) => return Ok(Remote { address, authorities, ..credential.clone() }),
+            (.., Some(credential)) => {
+                return Ok(Remote { address, authorities, ..credential.clone() });
+            }
             (.., None) => Access::Anonymous,
         };
         Ok(Remote { address, identity: String::new(), access, authorities })
@@ -184,15 +207,21 @@ impl Sources {
 }
 
 fn prefix(text: &str, transports: &[Transport], example: &str) -> Result<Address, String> {
-    let address = text.parse().ok().filter(|address: &Address| transports.contains(&address.transport()));
-    address.ok_or_else(|| format!("write the beginning of addresses, without credentials, such as `{example}`"))
+    let address =
+        text.parse().ok().filter(|address: &Address| transports.contains(&address.transport()));
+    address.ok_or_else(|| {
+        format!("write the beginning of addresses, without credentials, such as `{example}`")
+    })
 }
 
 fn local_root(text: &str, git: &Git) -> Result<Address, String> {
     let root = prefix(text, &[Transport::File], "/srv/git")?;
-    let real = std::fs::canonicalize(root.as_str()).map_err(|error| format!("failed to find {root}: {error}"))?;
+    let real = std::fs::canonicalize(root.as_str())
+        .map_err(|error| format!("failed to find {root}: {error}"))?;
     if git.folder().starts_with(real) {
-        return Err(format!("{root} contains the data folder, which every developer could read then; name a folder beside it"));
+        return Err(format!(
+            "{root} contains the data folder, which every developer could read then; name a folder beside it"
+        ));
     }
     if !git.is_confined() {
         return Err("git cannot be confined on this machine, so a link would lead it anywhere; remove the key".to_owned());
@@ -212,7 +241,9 @@ fn authorities(site: &Path, git: &Git) -> Result<PathBuf, String> {
         return Err(format!("{} must hold certificates in PEM, and no key", site.display()));
     }
     let named = ["GIT_SSL_CAINFO", "SSL_CERT_FILE"].into_iter().filter_map(std::env::var_os);
-    let system = named.chain(SYSTEM_AUTHORITIES.map(std::ffi::OsString::from)).find_map(|path| std::fs::read(path).ok());
+    let system = named
+        .chain(SYSTEM_AUTHORITIES.map(std::ffi::OsString::from))
+        .find_map(|path| std::fs::read(path).ok());
     let path = git.folder().join("authorities.pem");
     let written = files::publish(&path, &[own, system.unwrap_or_default()].join(&b'\n'), 0o644);
     written.map_err(|error| format!("failed to write {}: {error}", path.display()))?;
@@ -220,7 +251,11 @@ fn authorities(site: &Path, git: &Git) -> Result<PathBuf, String> {
 }
 
 fn credential(given: &CredentialSettings) -> Result<Remote, String> {
-    let address = prefix(&given.prefix, &[Transport::Https, Transport::Ssh, Transport::Http], "https://host/team")?;
+    let address = prefix(
+        &given.prefix,
+        &[Transport::Https, Transport::Ssh, Transport::Http],
+        "https://host/team",
+    )?;
     let is_ssh = address.transport() == Transport::Ssh;
     if is_ssh && given.user.is_some() {
         return Err(format!("{address} takes no `user`; write `USER@HOST` in addresses"));
@@ -234,7 +269,8 @@ fn credential(given: &CredentialSettings) -> Result<Remote, String> {
 }
 
 impl Remote {
-    /// A repository that a server of this cluster hosts. Its address is the operator's, not a developer's.
+    /// A repository that a server of this cluster hosts. Its address is the operator's, not a
+    /// developer's.
     pub fn of_cluster(url: &str, token: &str) -> Result<Self, GitError> {
         Ok(Self {
             address: url.parse()?,
@@ -245,31 +281,48 @@ impl Remote {
     }
 
     /// The sources below `address`, with a `secret` that came from `origin`.
-    fn private(address: Address, origin: &str, user: Option<&str>, secret: Vec<u8>, known_hosts: Vec<u8>) -> Self {
+    fn private(
+        address: Address,
+        origin: &str,
+        user: Option<&str>,
+        secret: Vec<u8>,
+        known_hosts: Vec<u8>,
+    ) -> Self {
         let user = user.unwrap_or(TOKEN_USER);
         let access = match address.transport() {
             Transport::Ssh => Access::Key { key: secret, known_hosts },
-            _ => Access::Password { user: user.to_owned(), password: String::from_utf8_lossy(&secret).trim().to_owned() },
+            _ => Access::Password {
+                user: user.to_owned(),
+                password: String::from_utf8_lossy(&secret).trim().to_owned(),
+            },
         };
         Self { address, identity: format!("{user} {origin}"), access, authorities: None }
     }
 
-    /// Ends the options of a `fetch` or `ls-remote` with the address, and grants it what it needs to get there. Secrets go into its
-    /// environment, which other users cannot read.
+    /// Ends the options of a `fetch` or `ls-remote` with the address, and grants it what it needs
+    /// to get there. Secrets go into its environment, which other users cannot read.
     pub fn reach(&self, mut command: Invocation) -> Invocation {
         let header = |user: &str, password: &str| {
-            ("http.extraHeader", format!("Authorization: Basic {}", BASE64.encode(format!("{user}:{password}"))))
+            (
+                "http.extraHeader",
+                format!("Authorization: Basic {}", BASE64.encode(format!("{user}:{password}"))),
+            )
         };
         let mut config = Vec::new();
         match &self.access {
             Access::Anonymous | Access::Key { .. } => {}
             Access::Root(_) => {
-                command = command.args([UPLOAD_PACK]).envs([("SWELL_SOURCE", self.address.as_str().trim_end_matches('/'))])
+                command = command
+                    .args([UPLOAD_PACK])
+                    .envs([("SWELL_SOURCE", self.address.as_str().trim_end_matches('/'))])
             }
             Access::Password { user, password } => config.push(header(user, password)),
-            Access::Cluster(password) => config.extend([header(TOKEN_USER, password), ("http.proxy", String::new())]),
+            Access::Cluster(password) => {
+                config.extend([header(TOKEN_USER, password), ("http.proxy", String::new())])
+            }
         }
-        // A redirect would lead the password, or plain http, beyond the prefix that it is allowed for.
+        // A redirect would lead the password, or plain http, beyond the prefix that it is allowed
+        // for.
         if !config.is_empty() || self.address.transport() == Transport::Http {
             config.push(("http.followRedirects", "false".to_owned()));
         }
@@ -278,26 +331,39 @@ impl Remote {
 
     /// Makes this the `origin` of `git-lfs`, whatever the commit's `.lfsconfig` says.
     pub fn reach_lfs(&self, mut command: Invocation, is_lfs_url: bool) -> Invocation {
-        let (address, transport) = (self.address.as_str().trim_end_matches('/'), self.address.transport());
+        let (address, transport) =
+            (self.address.as_str().trim_end_matches('/'), self.address.transport());
         let url = match transport {
             Transport::File => format!("file://{address}"),
-            Transport::Https | Transport::Http if !is_lfs_url => format!("{}.git/info/lfs", address.trim_end_matches(".git")),
+            Transport::Https | Transport::Http if !is_lfs_url => {
+                format!("{}.git/info/lfs", address.trim_end_matches(".git"))
+            }
             _ => address.to_owned(),
         };
-        // Not a header: the server names further hosts to download from, which must not get the password.
+        // Not a header: the server names further hosts to download from, which must not get the
+        // password.
         let helper = format!("credential.{}://{}.helper", transport.name(), self.address.host());
         let access = format!("lfs.{url}.access");
-        let mut config =
-            vec![("remote.origin.url", url.clone()), ("lfs.url", url), ("lfs.ssh.automultiplex", "false".to_owned())];
+        let mut config = vec![
+            ("remote.origin.url", url.clone()),
+            ("lfs.url", url),
+            ("lfs.ssh.automultiplex", "false".to_owned()),
+        ];
         match &self.access {
             Access::Password { user, password } => {
-                config.extend([(helper.as_str(), CREDENTIAL_HELPER.to_owned()), (access.as_str(), "basic".to_owned())]);
+                config.extend([
+                    (helper.as_str(), CREDENTIAL_HELPER.to_owned()),
+                    (access.as_str(), "basic".to_owned()),
+                ]);
                 command = command.envs([("SWELL_USER", user), ("SWELL_PASSWORD", password)]);
             }
-            // It copies from beside alternates, whereas its transport for files refuses a repository of another user.
+            // It copies from beside alternates, whereas its transport for files refuses a
+            // repository of another user.
             Access::Root(_) => {
-                command =
-                    command.envs([("GIT_ALTERNATE_OBJECT_DIRECTORIES", format!("{address}/objects:{address}/.git/objects"))]);
+                command = command.envs([(
+                    "GIT_ALTERNATE_OBJECT_DIRECTORIES",
+                    format!("{address}/objects:{address}/.git/objects"),
+                )]);
             }
             Access::Anonymous | Access::Cluster(_) | Access::Key { .. } => {}
         }
@@ -308,14 +374,19 @@ impl Remote {
         let command = command.over(self.address.transport()).envs([("GIT_SSH_COMMAND", SSH)]);
         let mut command = match &self.access {
             Access::Root(root) => command.reading(root),
-            Access::Key { key, known_hosts } => command.key("SWELL_KEY", key).key("SWELL_KNOWN_HOSTS", known_hosts),
+            Access::Key { key, known_hosts } => {
+                command.key("SWELL_KEY", key).key("SWELL_KNOWN_HOSTS", known_hosts)
+            }
             _ => command,
         };
         if let Some(authorities) = &self.authorities {
             command = command.reading(authorities).envs([("GIT_SSL_CAINFO", authorities)]);
         }
         for (number, (key, value)) in config.iter().enumerate() {
-            command = command.envs([(format!("GIT_CONFIG_KEY_{number}"), *key), (format!("GIT_CONFIG_VALUE_{number}"), value)]);
+            command = command.envs([
+                (format!("GIT_CONFIG_KEY_{number}"), *key),
+                (format!("GIT_CONFIG_VALUE_{number}"), value),
+            ]);
         }
         command.envs([("GIT_CONFIG_COUNT", config.len().to_string())])
     }

@@ -1,5 +1,5 @@
-//! The state that handlers share: reading replicated state off the async threads, proposing changes, and answers with their revision.
-//! Knows nothing of single resources.
+//! The state that handlers share: reading replicated state off the async threads, proposing
+//! changes, and answers with their revision. Knows nothing of single resources.
 
 use std::{ops::Deref, sync::Arc, time::Duration};
 
@@ -15,7 +15,10 @@ use serde::Serialize;
 use tokio::{runtime::Handle, sync::Semaphore};
 
 use crate::{
-    auth::{access_rules::Rules, caller::Caller, denials::Denials, token_freshness::TokenFreshness, token_uses::TokenUses},
+    auth::{
+        access_rules::Rules, caller::Caller, denials::Denials, token_freshness::TokenFreshness,
+        token_uses::TokenUses,
+    },
     dashboard_files::DashboardFiles,
     input::Guards,
     limits::{
@@ -43,7 +46,8 @@ use swell_raft::{Node, View};
 use swell_repositories::{Commits, HostedRepositories};
 use swell_security::ServerIdentity;
 
-/// How many requests read the archive at the same time; the others wait in turn. Each may hold some dozens of MiB.
+/// How many requests read the archive at the same time; the others wait in turn. Each may hold some
+/// dozens of MiB.
 const ARCHIVE_READS_MAX: usize = 4;
 /// How many large deliveries of forges are in memory at the same time.
 const LARGE_DELIVERIES_MAX: usize = 2;
@@ -78,11 +82,13 @@ pub struct Api {
 pub struct Options {
     /// How long a client may take to begin, and to send a request's head. 15 s.
     pub head_timeout: Duration,
-    /// How long an answer may take to begin, unless the request is a stream. 30 s: longer than a proposal may take.
+    /// How long an answer may take to begin, unless the request is a stream. 30 s: longer than a
+    /// proposal may take.
     pub request_timeout: Duration,
     /// How long a stream may be silent before it is closed. 60 s.
     pub idle_timeout: Duration,
-    /// How often a quiet event stream sends its cursor as a heartbeat. 10 s: proxies close connections after 30 s or 60 s of silence.
+    /// How often a quiet event stream sends its cursor as a heartbeat. 10 s: proxies close
+    /// connections after 30 s or 60 s of silence.
     pub heartbeat: Duration,
     /// The largest artifact that may be uploaded, in bytes. 64 GiB.
     pub artifact_bytes_max: u64,
@@ -96,7 +102,8 @@ pub struct Options {
     pub quota: Quota,
     /// Signs the certificates of machines. Unless set, none can join.
     pub identity: Option<ServerIdentity>,
-    /// Where the sessions of agents run, so that no request waits behind thousands of them. Unless set, they run where requests do.
+    /// Where the sessions of agents run, so that no request waits behind thousands of them. Unless
+    /// set, they run where requests do.
     pub agent_threads: Option<Handle>,
     /// Unless set, only loopback is served.
     pub tls: Option<Arc<ApiTls>>,
@@ -124,7 +131,8 @@ impl Default for Options {
     }
 }
 
-/// The API as handlers share it. One pointer, since the router clones it many times for each request.
+/// The API as handlers share it. One pointer, since the router clones it many times for each
+/// request.
 #[derive(Clone)]
 pub struct App(Arc<AppState>);
 
@@ -175,8 +183,10 @@ impl App {
         let log_relay = LogRelay::start(api.node.clone(), Arc::clone(&api.sessions));
         let denials = Arc::new(Denials::start(Arc::clone(&api.proposer)));
         let rules = Arc::new(rules);
-        let (waits, archive_reads) =
-            (Arc::new(Waits::new(Arc::clone(&api.sessions))), Arc::new(Semaphore::new(ARCHIVE_READS_MAX)));
+        let (waits, archive_reads) = (
+            Arc::new(Waits::new(Arc::clone(&api.sessions))),
+            Arc::new(Semaphore::new(ARCHIVE_READS_MAX)),
+        );
         let quotas = Arc::new(Quotas::new(api.options.quota, api.options.limits.clone()));
         Self(Arc::new(AppState {
             server_list: Arc::new(ServerList::new(api.node.clone())),
@@ -209,9 +219,13 @@ impl App {
         read_blocking(self.node.view(), read).await
     }
 
-    /// Reads a few records on this thread. They are in memory as a rule, and then read sooner than another thread wakes up. Whatever grows
-    /// with the fleet or its history goes through [`App::read`].
-    pub fn read_here<T>(&self, read: impl FnOnce(&View) -> Result<T, Problem>) -> Result<T, Problem> {
+    /// Reads a few records on this thread. They are in memory as a rule, and then read sooner than
+    /// another thread wakes up. Whatever grows with the fleet or its history goes through
+    /// [`App::read`].
+    pub fn read_here<T>(
+        &self,
+        read: impl FnOnce(&View) -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
         read(&self.node.view())
     }
 
@@ -225,7 +239,12 @@ impl App {
     }
 
     /// Proposes a change and waits until this server has applied it.
-    pub async fn propose(&self, caller: Caller, guards: Guards, action: impl Into<Action>) -> Result<Outcome, Problem> {
+    pub async fn propose(
+        &self,
+        caller: Caller,
+        guards: Guards,
+        action: impl Into<Action>,
+    ) -> Result<Outcome, Problem> {
         let proposal = Proposal {
             action: action.into(),
             principal: caller.0,
@@ -240,8 +259,8 @@ impl App {
         Ok(proposed?)
     }
 
-    /// The outcome of an earlier request with the same `Idempotency-Key`. For requests whose action depends on state, which may have
-    /// changed since.
+    /// The outcome of an earlier request with the same `Idempotency-Key`. For requests whose action
+    /// depends on state, which may have changed since.
     pub async fn remembered(&self, guards: &Guards) -> Result<Option<Outcome>, Problem> {
         let Some(idempotency_key) = guards.idempotency_key.clone() else { return Ok(None) };
         let fingerprint = guards.fingerprint;
@@ -253,18 +272,25 @@ impl App {
     }
 }
 
-/// Reads on a blocking thread, of which consensus uses none. Once this future is dropped, `read` fails at its next access to `view`.
+/// Reads on a blocking thread, of which consensus uses none. Once this future is dropped, `read`
+/// fails at its next access to `view`.
 pub async fn read_blocking<T: Send + 'static>(
     view: View,
     read: impl FnOnce(&View) -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
     let request = Arc::new(());
     let view = view.while_alive(&request);
-    tokio::task::spawn_blocking(move || read(&view)).await.unwrap_or_else(|error| Err(Problem::internal(error)))
+    tokio::task::spawn_blocking(move || read(&view))
+        .await
+        .unwrap_or_else(|error| Err(Problem::internal(error)))
 }
 
 /// The record under `key`, or the problem that `subject` does not exist.
-pub fn existing<R: Record>(view: &impl ReadTables, key: &Key, subject: impl FnOnce() -> Subject) -> Result<R, Problem> {
+pub fn existing<R: Record>(
+    view: &impl ReadTables,
+    key: &Key,
+    subject: impl FnOnce() -> Subject,
+) -> Result<R, Problem> {
     view.get(key)?.ok_or_else(|| Rejection::NotFound(subject()).into())
 }
 
@@ -281,7 +307,14 @@ pub struct Answer<T> {
 impl<T> Answer<T> {
     /// The answer to a read.
     pub fn read(view: &View, body: T, revision: Option<u64>) -> Self {
-        Self { status: StatusCode::OK, body, revision, applied: view.applied(), location: None, replayed: false }
+        Self {
+            status: StatusCode::OK,
+            body,
+            revision,
+            applied: view.applied(),
+            location: None,
+            replayed: false,
+        }
     }
 
     /// Marks it as the answer to a change.
@@ -290,7 +323,8 @@ impl<T> Answer<T> {
         self
     }
 
-    /// Marks it as created at `location`: 201, also when the answer repeats that of an earlier request.
+    /// Marks it as created at `location`: 201, also when the answer repeats that of an earlier
+    /// request.
     pub fn created(mut self, location: impl Into<String>) -> Self {
         self.status = StatusCode::CREATED;
         self.location = Some(location.into());

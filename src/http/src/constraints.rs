@@ -1,13 +1,14 @@
-//! Completes the OpenAPI document with what the types of handlers do not tell it: patterns and bounds of inputs, and links from what is
-//! created to what can be done with it. A word means one thing in the whole API, so all of this follows from the names of parameters and
-//! fields, and a new endpoint gets it by using the same words. Enforces nothing.
+//! Completes the OpenAPI document with what the types of handlers do not tell it: patterns and
+//! bounds of inputs, and links from what is created to what can be done with it. A word means one
+//! thing in the whole API, so all of this follows from the names of parameters and fields, and a
+//! new endpoint gets it by using the same words. Enforces nothing.
 
 use serde_json::{Map, Value, json};
 
 use crate::reads::page::LIMIT_MAX;
 use swell_model::{
-    build::BuildState, ids::NAME_BYTES_MAX, image::IMAGE_NAME_BYTES_MAX, pipeline_file::FILE_BYTES_MAX, rollout::RolloutState,
-    trigger::Provider,
+    build::BuildState, ids::NAME_BYTES_MAX, image::IMAGE_NAME_BYTES_MAX,
+    pipeline_file::FILE_BYTES_MAX, rollout::RolloutState, trigger::Provider,
 };
 
 const NAME: &str = r"[a-z0-9](\.?[a-z0-9_-])*";
@@ -24,11 +25,15 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         ("rollouts", "id") => pattern(&format!("r{NUMBER}")),
         ("tasks", "id") => pattern(&format!("j{NUMBER}")),
         ("why", "id") => pattern(&format!("[br]{NUMBER}")),
-        ("releases", "id") | ("rollbacks", "to") | (_, "release") => pattern(&format!("{NAME}@{NUMBER}")),
+        ("releases", "id") | ("rollbacks", "to") | (_, "release") => {
+            pattern(&format!("{NAME}@{NUMBER}"))
+        }
         ("builds", "state") => states(&BuildState::ALL.map(BuildState::name)),
         ("rollouts", "state") => states(&RolloutState::ALL.map(RolloutState::name)),
         ("forges", "provider") => json!({ "enum": Provider::ALL.map(Provider::name) }),
-        ("certificates", "host") => json!({ "pattern": r"^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$", "maxLength": 254 }),
+        ("certificates", "host") => {
+            json!({ "pattern": r"^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$", "maxLength": 254 })
+        }
         ("artifacts", "prefix") => pattern("[0-9a-f]{0,63}"),
         ("events", "after") => pattern(&format!(r"{NUMBER}\.[0-9]{{1,9}}")),
         ("events", "subject") => pattern(&format!("{SUBJECT}(,{SUBJECT}){{0,31}}")),
@@ -37,13 +42,15 @@ fn of_text(collection: &str, word: &str) -> Option<Value> {
         | ("rollouts", "from")
         | (
             _,
-            "name" | "to" | "pipeline" | "environment" | "service" | "target" | "hosted" | "hook_secret" | "token_secret"
-            | "submodule_repo",
+            "name" | "to" | "pipeline" | "environment" | "service" | "target" | "hosted"
+            | "hook_secret" | "token_secret" | "submodule_repo",
         ) => {
             json!({ "pattern": format!("^{NAME}$"), "maxLength": NAME_BYTES_MAX })
         }
         (_, "digest" | "if_plan" | "peer_key") => pattern("(sha256:)?[0-9a-fA-F]{64}"),
-        (_, "image" | "reference") => json!({ "pattern": "^[A-Za-z0-9][A-Za-z0-9._:/@-]*$", "maxLength": IMAGE_NAME_BYTES_MAX }),
+        (_, "image" | "reference") => {
+            json!({ "pattern": "^[A-Za-z0-9][A-Za-z0-9._:/@-]*$", "maxLength": IMAGE_NAME_BYTES_MAX })
+        }
         (_, "commit") => pattern("[0-9a-f]{40}([0-9a-f]{24})?"),
         (_, "min_bake" | "poll" | "age" | "history" | "retention_age" | "retention_history") => {
             pattern("([0-9]{1,9}(ms|s|m|h|d)){1,5}")
@@ -92,12 +99,14 @@ fn constrain_body(body: &mut Value, collection: &str, schemas: &mut Value) {
     if let Some(schema) = body.pointer_mut("/content/application~1json/schema") {
         constrain(schema, collection, "", schemas);
         // No body counts as `{}`.
-        let is_required = referred(schema).is_none_or(|name| schemas[name].get("required").is_some());
+        let is_required =
+            referred(schema).is_none_or(|name| schemas[name].get("required").is_some());
         body["required"] = is_required.into();
     }
 }
 
-/// Constrains the value called `word`, and all that it is made of. A pattern or a maximum that a handler states stays.
+/// Constrains the value called `word`, and all that it is made of. A pattern or a maximum that a
+/// handler states stays.
 fn constrain(schema: &mut Value, collection: &str, word: &str, schemas: &mut Value) {
     if let Some(name) = referred(schema) {
         // Taken out meanwhile, so that one that refers to itself ends.
@@ -132,14 +141,24 @@ fn constrain(schema: &mut Value, collection: &str, word: &str, schemas: &mut Val
     }
 }
 
-/// Links the answer of `POST /v1/builds` to all operations below `/v1/builds/{id}`, where it has that field.
+/// Links the answer of `POST /v1/builds` to all operations below `/v1/builds/{id}`, where it has
+/// that field.
 fn link(created: &mut Value, path: &str, paths: &Value, schemas: &Value) {
     let Some(name) = referred(&created["content"]["application/json"]["schema"]) else { return };
     let mut links = Map::new();
     for (other, item) in paths.as_object().into_iter().flatten() {
-        let field = other.strip_prefix(path).and_then(|rest| rest.strip_prefix("/{")?.split('}').next());
-        let Some(field) = field.filter(|field| schemas[name]["properties"].get(field).is_some()) else { continue };
-        for id in item.as_object().into_iter().flatten().filter_map(|(_, operation)| operation["operationId"].as_str()) {
+        let field =
+            other.strip_prefix(path).and_then(|rest| rest.strip_prefix("/{")?.split('}').next());
+        let Some(field) = field.filter(|field| schemas[name]["properties"].get(field).is_some())
+        else {
+            continue;
+        };
+        for id in item
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter_map(|(_, operation)| operation["operationId"].as_str())
+        {
             links
                 .insert(id.to_owned(), json!({ "operationId": id, "parameters": { field: format!("$response.body#/{field}") } }));
         }

@@ -1,4 +1,5 @@
-//! The files of the dashboard with the headers that keep hostile text harmless. Knows nothing of what they contain.
+//! The files of the dashboard with the headers that keep hostile text harmless. Knows nothing of
+//! what they contain.
 
 use std::{collections::BTreeMap, io::Write as _, sync::OnceLock};
 
@@ -31,17 +32,25 @@ impl DashboardFiles {
         let (bytes, compressed) = self.0.get(name)?;
         let fixed = [
             (header::CONTENT_TYPE, media_type(name)),
-            (header::CACHE_CONTROL, if name == INDEX { "no-cache" } else { "public, max-age=31536000, immutable" }),
+            (
+                header::CACHE_CONTROL,
+                if name == INDEX { "no-cache" } else { "public, max-age=31536000, immutable" },
+            ),
             (header::CONTENT_SECURITY_POLICY, POLICY),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::REFERRER_POLICY, "same-origin"),
             (header::HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
             (header::VARY, "accept-encoding"),
         ];
-        let takes_gzip =
-            headers.get(ACCEPT_ENCODING).and_then(|list| list.to_str().ok()).is_some_and(|list| list.contains("gzip"));
+        let takes_gzip = headers
+            .get(ACCEPT_ENCODING)
+            .and_then(|list| list.to_str().ok())
+            .is_some_and(|list| list.contains("gzip"));
         Some(match takes_gzip.then(|| compressed.get_or_init(|| gzip(bytes)).clone()).flatten() {
-            Some(smaller) => (fixed, [(CONTENT_ENCODING, HeaderValue::from_static("gzip"))], smaller).into_response(),
+            Some(smaller) => {
+                (fixed, [(CONTENT_ENCODING, HeaderValue::from_static("gzip"))], smaller)
+                    .into_response()
+            }
             None => (fixed, *bytes).into_response(),
         })
     }

@@ -1,5 +1,6 @@
-//! The table of endpoints: each with the role that it takes and its handler, from which router, access rules and OpenAPI document
-//! follow. Method and path stand with the handler. Knows nothing of what handlers do.
+//! The table of endpoints: each with the role that it takes and its handler, from which router,
+//! access rules and OpenAPI document follow. Method and path stand with the handler. Knows nothing
+//! of what handlers do.
 
 use axum::{
     extract::DefaultBodyLimit,
@@ -13,12 +14,13 @@ use crate::{
     auth::access_rules::{ADMIN, CONTENT, Needs, READ, WORK},
     limits::request_classes::RequestClass,
     resources::{
-        analysis, artifact_imports, artifacts, attempt_logins, attempts, audit, authority, backup, blobs, builds, caches,
-        certificates, cluster, commits, dashboard, discovery, distribution, environments, events, flags, fleet_map, forges,
-        gateways, git, health, hooks, images, joins, lifecycle, log_excerpts, log_lines, logs, members, overview, pipelines,
-        placements, plans, previews, protections, provenance, reconfigurations, releases, repositories, restarts, rollbacks,
-        rollouts, runners, secret_deliveries, secrets, service_logs, sessions, sign_in, targets, task_attempts, tasks,
-        test_results, tokens, triggers, why,
+        analysis, artifact_imports, artifacts, attempt_logins, attempts, audit, authority, backup,
+        blobs, builds, caches, certificates, cluster, commits, dashboard, discovery, distribution,
+        environments, events, flags, fleet_map, forges, gateways, git, health, hooks, images,
+        joins, lifecycle, log_excerpts, log_lines, logs, members, overview, pipelines, placements,
+        plans, previews, protections, provenance, reconfigurations, releases, repositories,
+        restarts, rollbacks, rollouts, runners, secret_deliveries, secrets, service_logs, sessions,
+        sign_in, targets, task_attempts, tasks, test_results, tokens, triggers, why,
     },
 };
 use swell_model::principal::Role;
@@ -26,14 +28,16 @@ use swell_model::principal::Role;
 /// An endpoint that the OpenAPI document describes.
 pub struct Documented {
     pub needs: Needs,
-    /// The request body is a stream with limits of its own: the request may take longer than the request time-out.
+    /// The request body is a stream with limits of its own: the request may take longer than the
+    /// request time-out.
     pub streams: bool,
     /// `None`: it reads with GET and changes with other methods.
     pub class: Option<RequestClass>,
     pub routes: UtoipaMethodRouter<App>,
 }
 
-/// An endpoint that OpenAPI cannot describe: a WebSocket, the protocols of git and of runners, the dashboard's files.
+/// An endpoint that OpenAPI cannot describe: a WebSocket, the protocols of git and of runners, the
+/// dashboard's files.
 pub struct Undocumented {
     pub methods: &'static [Method],
     pub path: &'static str,
@@ -60,9 +64,9 @@ fn streaming(class: RequestClass, needs: Needs, routes: UtoipaMethodRouter<App>)
     Documented { streams: true, ..on(class, needs, routes) }
 }
 
-/// Viewers read. Developers create repositories and pipelines, push, build, deploy and roll back. What concerns everyone
-/// (environments and their policy, targets, removing a pipeline) takes an admin. Agents, gateways and runners have what they need
-/// and nothing else.
+/// Viewers read. Developers create repositories and pipelines, push, build, deploy and roll back.
+/// What concerns everyone (environments and their policy, targets, removing a pipeline) takes an
+/// admin. Agents, gateways and runners have what they need and nothing else.
 pub fn documented() -> Vec<Documented> {
     vec![
         on(RequestClass::Change, Needs::Nothing, routes!(health::live)),
@@ -216,7 +220,8 @@ pub fn documented() -> Vec<Documented> {
     ]
 }
 
-/// The endpoints beside the OpenAPI document; `/openapi.json` itself stands with the router, which makes the document.
+/// The endpoints beside the OpenAPI document; `/openapi.json` itself stands with the router, which
+/// makes the document.
 pub fn undocumented() -> Vec<Undocumented> {
     let git = routing::get(git::serve).post(git::serve).layer(DefaultBodyLimit::disable());
     let hook = |path| Undocumented {
@@ -270,7 +275,8 @@ pub fn undocumented() -> Vec<Undocumented> {
             needs: Needs::OneOf(&[Role::Agent]),
             streams: false,
             class: RequestClass::Secrets,
-            routes: routing::post(task_attempts::step).layer(DefaultBodyLimit::max(task_attempts::REPORT_BYTES_MAX)),
+            routes: routing::post(task_attempts::step)
+                .layer(DefaultBodyLimit::max(task_attempts::REPORT_BYTES_MAX)),
         },
         Undocumented {
             methods: &[Method::POST],

@@ -1,5 +1,5 @@
-//! Extractors of request bodies, queries, path parameters and the headers that guard a change; what cannot be parsed is a problem.
-//! Knows nothing of single endpoints.
+//! Extractors of request bodies, queries, path parameters and the headers that guard a change; what
+//! cannot be parsed is a problem. Knows nothing of single endpoints.
 
 use axum::{
     body::Bytes,
@@ -30,12 +30,23 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
-        let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default().to_owned();
+        let kind = request
+            .headers()
+            .get(CONTENT_TYPE)
+            .and_then(|kind| kind.to_str().ok())
+            .unwrap_or_default()
+            .to_owned();
         let bytes = whole_body(request, state).await?;
         if bytes.is_empty() {
-            return serde_json::from_str("{}").map(Self).map_err(|error| unparsable("body", &error.to_string()));
+            return serde_json::from_str("{}")
+                .map(Self)
+                .map_err(|error| unparsable("body", &error.to_string()));
         }
-        if !kind.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json")) {
+        if !kind
+            .split(';')
+            .next()
+            .is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"))
+        {
             let hint = "send JSON with `Content-Type: application/json`";
             return Err(Problem::new(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -70,7 +81,9 @@ fn make_integers(value: &mut Value) {
         Value::Object(fields) => fields.values_mut().for_each(make_integers),
         Value::Array(items) => items.iter_mut().for_each(make_integers),
         _ => {
-            if let Some(whole) = value.as_f64().filter(|number| value.is_f64() && *number == (*number as u64) as f64) {
+            if let Some(whole) =
+                value.as_f64().filter(|number| value.is_f64() && *number == (*number as u64) as f64)
+            {
                 *value = (whole as u64).into();
             }
         }
@@ -91,8 +104,8 @@ async fn whole_body<S: Send + Sync>(request: Request, state: &S) -> Result<Bytes
 #[derive(Debug, Clone, Copy)]
 struct Received(Digest);
 
-/// Reads the body of a request with an `Idempotency-Key`, so that [`Guards`] can distinguish it from another request with the same
-/// key. Not for streamed bodies: see [`Guards::and`].
+/// Reads the body of a request with an `Idempotency-Key`, so that [`Guards`] can distinguish it
+/// from another request with the same key. Not for streamed bodies: see [`Guards::and`].
 pub async fn received(request: Request) -> Result<Request, Problem> {
     if !request.headers().contains_key(IDEMPOTENCY_KEY) {
         return Ok(request);
@@ -119,7 +132,9 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let query = Query::from_request_parts(parts, state).await;
-        query.map(|Query(query)| Self(query)).map_err(|rejection| unparsable("query", &deepest(&rejection)))
+        query
+            .map(|Query(query)| Self(query))
+            .map_err(|rejection| unparsable("query", &deepest(&rejection)))
     }
 }
 
@@ -131,7 +146,8 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for At<T> {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let path = Path::from_request_parts(parts, state).await;
-        path.map(|Path(path)| Self(path)).map_err(|rejection| unparsable("path", &deepest(&rejection)))
+        path.map(|Path(path)| Self(path))
+            .map_err(|rejection| unparsable("path", &deepest(&rejection)))
     }
 }
 
@@ -144,14 +160,18 @@ fn deepest(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-/// The error of a name or an id begins with the value and says how to write it, so it stands alone: its sender may never have seen JSON.
+/// The error of a name or an id begins with the value and says how to write it, so it stands alone:
+/// its sender may never have seen JSON.
 fn unparsable_body(error: &serde_json::Error) -> Problem {
     let text = error.to_string();
     if !text.starts_with('`') {
         return unparsable("body", &text);
     }
     let position = format!(" at line {} column {}", error.line(), error.column());
-    Problem::invalid(text.strip_suffix(position.as_str()).unwrap_or(&text), "correct the value and try again")
+    Problem::invalid(
+        text.strip_suffix(position.as_str()).unwrap_or(&text),
+        "correct the value and try again",
+    )
 }
 
 /// A value that cannot be parsed; suggests the most similar field.
@@ -163,19 +183,24 @@ fn unparsable(place: &str, error: &str) -> Problem {
     Problem::invalid(format!("failed to parse the {place}: {error}"), hint)
 }
 
-/// The known name most similar to the unknown one in serde's "unknown field `nme`, expected one of `name`, `file`".
+/// The known name most similar to the unknown one in serde's "unknown field `nme`, expected one of
+/// `name`, `file`".
 fn suggestion(error: &str) -> Option<String> {
-    let (_, rest) = error.split_once("unknown field `").or_else(|| error.split_once("unknown variant `"))?;
+    let (_, rest) =
+        error.split_once("unknown field `").or_else(|| error.split_once("unknown variant `"))?;
     let mut names = rest.split('`');
     let unknown = names.next()?;
     let known = names.skip(1).step_by(2);
-    let scored = known.map(|name| (strsim::jaro_winkler(unknown, name), name)).filter(|(score, _)| *score >= SIMILARITY_MIN);
+    let scored = known
+        .map(|name| (strsim::jaro_winkler(unknown, name), name))
+        .filter(|(score, _)| *score >= SIMILARITY_MIN);
     scored.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, name)| name.to_owned())
 }
 
 /// The headers that guard a change: `Idempotency-Key` and `If-Match`.
 pub struct Guards {
-    /// The proposal's key. A client's key counts per method and path: the same key elsewhere is another one.
+    /// The proposal's key. A client's key counts per method and path: the same key elsewhere is
+    /// another one.
     pub idempotency_key: Option<String>,
     /// Digest of sender, method, path and body. The same key with another fingerprint is refused.
     pub fingerprint: Option<Digest>,
@@ -186,7 +211,8 @@ pub struct Guards {
 impl Guards {
     /// Adds the digest of a streamed body to the fingerprint.
     pub fn and(mut self, content: Digest) -> Self {
-        self.fingerprint = self.fingerprint.map(|before| Digest::of(&[before.0, content.0].concat()));
+        self.fingerprint =
+            self.fingerprint.map(|before| Digest::of(&[before.0, content.0].concat()));
         self
     }
 }
@@ -200,16 +226,27 @@ impl<S: Send + Sync> FromRequestParts<S> for Guards {
             let hint = format!("use 1 to {IDEMPOTENCY_KEY_BYTES_MAX} characters, such as a UUID");
             return Err(Problem::invalid("`Idempotency-Key` is empty or too long", hint));
         }
-        let scope = |key| format!("http:{}", Digest::of(format!("{} {} {key}", parts.method, parts.uri.path()).as_bytes()).hex());
+        let scope = |key| {
+            format!(
+                "http:{}",
+                Digest::of(format!("{} {} {key}", parts.method, parts.uri.path()).as_bytes()).hex()
+            )
+        };
         let if_match = header(&parts.headers, IF_MATCH.as_str())?;
         let if_revision = if_match.filter(|tag| *tag != "*").map(revision).transpose()?;
-        Ok(Self { idempotency_key: key.map(scope), fingerprint: key.map(|_| fingerprint(parts)), if_revision })
+        Ok(Self {
+            idempotency_key: key.map(scope),
+            fingerprint: key.map(|_| fingerprint(parts)),
+            if_revision,
+        })
     }
 }
 
 fn fingerprint(parts: &Parts) -> Digest {
-    let caller = parts.extensions.get::<Caller>().map(|caller| caller.0.to_string()).unwrap_or_default();
-    let received = parts.extensions.get::<Received>().map(|received| received.0.hex()).unwrap_or_default();
+    let caller =
+        parts.extensions.get::<Caller>().map(|caller| caller.0.to_string()).unwrap_or_default();
+    let received =
+        parts.extensions.get::<Received>().map(|received| received.0.hex()).unwrap_or_default();
     // Without the host: a retry may go to another server.
     let path = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
     Digest::of(format!("{caller} {} {path} {received}", parts.method).as_bytes())
@@ -217,12 +254,22 @@ fn fingerprint(parts: &Parts) -> Digest {
 
 fn header<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, Problem> {
     let value = headers.get(name).map(|value| value.to_str()).transpose();
-    value.map_err(|_| Problem::invalid(format!("`{name}` is not ASCII text"), "use printable ASCII characters"))
+    value.map_err(|_| {
+        Problem::invalid(format!("`{name}` is not ASCII text"), "use printable ASCII characters")
+    })
 }
 
 fn revision(tag: &str) -> Result<u64, Problem> {
-    let number = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')).and_then(|tag| tag.parse().ok());
-    number.ok_or_else(|| Problem::invalid("`If-Match` is not an `ETag` of this server", "send the `ETag` of the last answer"))
+    let number = tag
+        .strip_prefix('"')
+        .and_then(|tag| tag.strip_suffix('"'))
+        .and_then(|tag| tag.parse().ok());
+    number.ok_or_else(|| {
+        Problem::invalid(
+            "`If-Match` is not an `ETag` of this server",
+            "send the `ETag` of the last answer",
+        )
+    })
 }
 
 #[cfg(test)]
@@ -242,7 +289,8 @@ mod tests {
 
     #[test]
     fn unknown_field_is_refused_with_suggestion() {
-        let error = serde_json::from_str::<Example>(r#"{"pipline":"shop"}"#).unwrap_err().to_string();
+        let error =
+            serde_json::from_str::<Example>(r#"{"pipline":"shop"}"#).unwrap_err().to_string();
         assert_eq!(suggestion(&error).as_deref(), Some("pipeline"));
         let error = serde_json::from_str::<Example>(r#"{"zzz":"shop"}"#).unwrap_err().to_string();
         assert_eq!(suggestion(&error), None);

@@ -1,5 +1,5 @@
-//! The endpoints of a server: REST, event streams, sessions of agents and gateways, git. Handlers propose commands and read state. They
-//! know nothing of the actors that act on what was applied.
+//! The endpoints of a server: REST, event streams, sessions of agents and gateways, git. Handlers
+//! propose commands and read state. They know nothing of the actors that act on what was applied.
 //!
 //! - `endpoints`: the table of endpoints, each with its handler and the role that it requires
 //! - `routes`, `constraints`: the router and the OpenAPI document, both made from that table

@@ -1,5 +1,5 @@
-//! Errors of the API as RFC 9457 problems, each with a stable code and a hint. Maps reasons to HTTP statuses.
-//! Knows nothing of routes.
+//! Errors of the API as RFC 9457 problems, each with a stable code and a hint. Maps reasons to HTTP
+//! statuses. Knows nothing of routes.
 
 use std::ops::Deref;
 
@@ -72,7 +72,12 @@ pub struct ProblemView {
 
 impl Problem {
     /// A problem with its own status and code.
-    pub fn new(status: StatusCode, code: &str, detail: impl Into<String>, hint: impl Into<String>) -> Self {
+    pub fn new(
+        status: StatusCode,
+        code: &str,
+        detail: impl Into<String>,
+        hint: impl Into<String>,
+    ) -> Self {
         Self(Box::new(ProblemView {
             kind: format!("urn:groundswell:problem:{code}"),
             title: status.canonical_reason().unwrap_or("Problem").to_owned(),
@@ -93,7 +98,8 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, "invalid", detail, hint)
     }
 
-    /// A request that has the form that the OpenAPI document describes, and makes no sense all the same.
+    /// A request that has the form that the OpenAPI document describes, and makes no sense all the
+    /// same.
     pub fn unprocessable(detail: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", detail, hint)
     }
@@ -107,7 +113,12 @@ impl Problem {
     pub fn internal(cause: impl std::fmt::Display) -> Self {
         tracing::error!(%cause, "request failed");
         let hint = "see the server's log for the cause; `swell doctor` checks for common problems";
-        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "the server failed to handle the request", hint)
+        Self::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "internal",
+            "the server failed to handle the request",
+            hint,
+        )
     }
 
     /// Marks it as worth a retry.
@@ -144,7 +155,9 @@ impl IntoResponse for Problem {
         let status = self.status_code();
         let retry_later = self.retryable && status.is_server_error();
         let mut response = (status, Json(self)).into_response();
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if retry_later {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
@@ -155,7 +168,9 @@ impl IntoResponse for Problem {
 /// The HTTP status of a rejected command.
 fn status_of(rejection: &Rejection) -> StatusCode {
     match rejection {
-        Rejection::NotFound(_) | Rejection::Server(ServerRejection::Unknown(_)) => StatusCode::NOT_FOUND,
+        Rejection::NotFound(_) | Rejection::Server(ServerRejection::Unknown(_)) => {
+            StatusCode::NOT_FOUND
+        }
         Rejection::Invalid { .. }
         | Rejection::NoFreePorts { .. }
         | Rejection::FixedPortInRange { .. }
@@ -209,7 +224,12 @@ fn status_of(rejection: &Rejection) -> StatusCode {
 
 impl From<Rejection> for Problem {
     fn from(rejection: Rejection) -> Self {
-        let mut problem = Problem::new(status_of(&rejection), rejection.code(), rejection.to_string(), rejection.hint());
+        let mut problem = Problem::new(
+            status_of(&rejection),
+            rejection.code(),
+            rejection.to_string(),
+            rejection.hint(),
+        );
         problem.0.retryable = rejection.retryable();
         match &rejection {
             Rejection::Held { holder, .. } => problem.0.holder = Some(holder.to_string()),
@@ -225,18 +245,22 @@ impl From<ProposeError> for Problem {
         let detail = error.to_string();
         let (status, code, hint) = match error {
             ProposeError::Rejected(rejection) => return rejection.into(),
-            ProposeError::NoLeader => {
-                (StatusCode::SERVICE_UNAVAILABLE, "no_leader", "retry in a few seconds; `swell cluster status` shows the servers")
-            }
+            ProposeError::NoLeader => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "no_leader",
+                "retry in a few seconds; `swell cluster status` shows the servers",
+            ),
             ProposeError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy", "retry in a moment"),
             ProposeError::TimedOut => (
                 StatusCode::GATEWAY_TIMEOUT,
                 "timed_out",
                 "check whether the change was made, or repeat the request with the same `Idempotency-Key`",
             ),
-            ProposeError::Stopped(_) => {
-                (StatusCode::SERVICE_UNAVAILABLE, "stopped", "use another server; see this one's log for the reason")
-            }
+            ProposeError::Stopped(_) => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "stopped",
+                "use another server; see this one's log for the reason",
+            ),
         };
         let mut problem = Problem::new(status, code, detail, hint);
         problem.0.retryable = code != "stopped";
@@ -250,14 +274,20 @@ impl From<SecretError> for Problem {
             return rejection.into();
         }
         let hint = "retry in a moment; `swell secret history` shows where the value is kept";
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "secret_unavailable", error.to_string(), hint).retryable()
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "secret_unavailable", error.to_string(), hint)
+            .retryable()
     }
 }
 
 impl From<TablesError> for Problem {
     fn from(error: TablesError) -> Self {
         match error {
-            TablesError::Abandoned => Problem::new(StatusCode::REQUEST_TIMEOUT, "abandoned", error.to_string(), "send it again"),
+            TablesError::Abandoned => Problem::new(
+                StatusCode::REQUEST_TIMEOUT,
+                "abandoned",
+                error.to_string(),
+                "send it again",
+            ),
             error => Problem::internal(error),
         }
     }
@@ -280,16 +310,21 @@ impl From<ResolveError> for Problem {
         };
         let (status, code, hint) = match &error {
             ResolveError::Tables(_) | ResolveError::Internal(_) => return Problem::internal(error),
-            ResolveError::NoRepository(name) => {
-                (StatusCode::NOT_FOUND, "not_found", format!("create it with `swell repo create {name}`"))
+            ResolveError::NoRepository(name) => (
+                StatusCode::NOT_FOUND,
+                "not_found",
+                format!("create it with `swell repo create {name}`"),
+            ),
+            ResolveError::NoRef { .. } => (
+                StatusCode::NOT_FOUND,
+                "no_ref",
+                "push it first, or name another branch, tag or commit".to_owned(),
+            ),
+            ResolveError::NoMirrors => {
+                (StatusCode::BAD_REQUEST, "invalid", "name the commit".to_owned())
             }
-            ResolveError::NoRef { .. } => {
-                (StatusCode::NOT_FOUND, "no_ref", "push it first, or name another branch, tag or commit".to_owned())
-            }
-            ResolveError::NoMirrors => (StatusCode::BAD_REQUEST, "invalid", "name the commit".to_owned()),
             ResolveError::Refused(_) => {
-                let hint =
-                    "use an https or ssh address without credentials, or push to a hosted repository: `swell repo create NAME`";
+                let hint = "use an https or ssh address without credentials, or push to a hosted repository: `swell repo create NAME`";
                 (StatusCode::UNPROCESSABLE_ENTITY, "source_refused", hint.to_owned())
             }
             ResolveError::Remote(_) => (
@@ -306,9 +341,11 @@ impl From<ResolveError> for Problem {
 impl From<StoreError> for Problem {
     fn from(error: StoreError) -> Self {
         let (status, code, hint) = match &error {
-            StoreError::NotFound(_) => {
-                (StatusCode::NOT_FOUND, "no_content", "it may have been deleted by its pipeline's retention; build it again")
-            }
+            StoreError::NotFound(_) => (
+                StatusCode::NOT_FOUND,
+                "no_content",
+                "it may have been deleted by its pipeline's retention; build it again",
+            ),
             StoreError::Mismatch { .. } | StoreError::Incoming(_) | StoreError::Stalled(_) => {
                 (StatusCode::BAD_REQUEST, "broken_upload", "send it again")
             }
@@ -320,10 +357,14 @@ impl From<StoreError> for Problem {
                 "content_unavailable",
                 "try again; `swell cluster status` shows each server's content",
             ),
-            StoreError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, "too_large", "send a smaller body"),
-            StoreError::NoSpace(_) => {
-                (StatusCode::INSUFFICIENT_STORAGE, "no_space", "free space on the server's disk, or lower a pipeline's retention")
+            StoreError::TooLarge(_) => {
+                (StatusCode::PAYLOAD_TOO_LARGE, "too_large", "send a smaller body")
             }
+            StoreError::NoSpace(_) => (
+                StatusCode::INSUFFICIENT_STORAGE,
+                "no_space",
+                "free space on the server's disk, or lower a pipeline's retention",
+            ),
             _ => return Problem::internal(error),
         };
         let mut problem = Problem::new(status, code, error.to_string(), hint);

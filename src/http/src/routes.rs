@@ -1,4 +1,5 @@
-//! The router with its layers, the access rules and the OpenAPI document, all made from the table of endpoints.
+//! The router with its layers, the access rules and the OpenAPI document, all made from the table
+//! of endpoints.
 
 use std::{
     sync::{Arc, LazyLock},
@@ -18,7 +19,9 @@ use hyper::{
     header::{CONTENT_TYPE, ETAG, HeaderValue, IF_NONE_MATCH},
 };
 use serde_json::Value;
-use tower_http::{catch_panic::CatchPanicLayer, classify::ServerErrorsFailureClass, trace::TraceLayer};
+use tower_http::{
+    catch_panic::CatchPanicLayer, classify::ServerErrorsFailureClass, trace::TraceLayer,
+};
 use utoipa::{
     OpenApi,
     openapi::{
@@ -51,7 +54,10 @@ static DOCUMENT: LazyLock<Document> = LazyLock::new(|| Document::new(&openapi())
 
 #[derive(OpenApi)]
 #[openapi(
-    info(title = "Groundswell", description = "Turns a git push into a healthy fleet, and a bad push back before users notice."),
+    info(
+        title = "Groundswell",
+        description = "Turns a git push into a healthy fleet, and a bad push back before users notice."
+    ),
     components(schemas(ProblemView))
 )]
 struct Description;
@@ -68,7 +74,8 @@ pub fn router(api: Api, request_slots: Arc<RequestSlots>) -> Router {
         .route_layer(middleware::from_fn_with_state(app.clone(), access::guard))
         .method_not_allowed_fallback(method_not_allowed)
         .fallback(not_found)
-        // Outermost first. Each call of `layer` would box all below it, and clone them for each request.
+        // Outermost first. Each call of `layer` would box all below it, and clone them for each
+        // request.
         .layer((
             TraceLayer::new_for_http().make_span_with(span).on_failure(log_failure),
             CatchPanicLayer::custom(panicked),
@@ -78,7 +85,8 @@ pub fn router(api: Api, request_slots: Arc<RequestSlots>) -> Router {
         .with_state(app)
 }
 
-/// A server that turns requests away for a while says so to whom it turns away, not in a line of the log for each of them.
+/// A server that turns requests away for a while says so to whom it turns away, not in a line of
+/// the log for each of them.
 fn log_failure(failure: ServerErrorsFailureClass, latency: Duration, _: &tracing::Span) {
     let latency_ms = latency.as_millis() as u64;
     match failure {
@@ -96,7 +104,9 @@ pub fn openapi() -> Value {
 
 fn documented() -> OpenApiRouter<App> {
     let empty = OpenApiRouter::with_openapi(Description::openapi());
-    endpoints::documented().into_iter().fold(empty, |router, endpoint| router.routes(endpoint.routes))
+    endpoints::documented()
+        .into_iter()
+        .fold(empty, |router, endpoint| router.routes(endpoint.routes))
 }
 
 /// The access rule of every endpoint.
@@ -111,12 +121,24 @@ pub fn rules() -> Vec<Rule> {
     let mut rules = vec![open];
     for endpoint in endpoints::documented() {
         for (path, item) in endpoint.routes.1.paths {
-            let methods = [(Method::GET, item.get), (Method::POST, item.post), (Method::DELETE, item.delete)];
-            let methods = methods.into_iter().filter_map(|(method, operation)| operation.is_some().then_some(method));
+            let methods =
+                [(Method::GET, item.get), (Method::POST, item.post), (Method::DELETE, item.delete)];
+            let methods = methods
+                .into_iter()
+                .filter_map(|(method, operation)| operation.is_some().then_some(method));
             let rule = |method| {
-                let class =
-                    endpoint.class.unwrap_or(if method == Method::GET { RequestClass::Read } else { RequestClass::Change });
-                Rule { method, path: path.clone(), needs: endpoint.needs, streams: endpoint.streams, class }
+                let class = endpoint.class.unwrap_or(if method == Method::GET {
+                    RequestClass::Read
+                } else {
+                    RequestClass::Change
+                });
+                Rule {
+                    method,
+                    path: path.clone(),
+                    needs: endpoint.needs,
+                    streams: endpoint.streams,
+                    class,
+                }
             };
             rules.extend(methods.map(rule));
         }
@@ -150,7 +172,9 @@ impl Document {
     fn answer(&self, headers: &HeaderMap) -> Response {
         let is_known = headers.get_all(IF_NONE_MATCH).iter().any(|tags| {
             let mut tags = tags.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
-            tags.any(|tag| tag == b"*" || tag.strip_prefix(b"W/").unwrap_or(tag) == self.tag.as_bytes())
+            tags.any(|tag| {
+                tag == b"*" || tag.strip_prefix(b"W/").unwrap_or(tag) == self.tag.as_bytes()
+            })
         });
         let tag = [(ETAG, self.tag.clone())];
         if is_known {
@@ -160,25 +184,35 @@ impl Document {
     }
 }
 
-/// Adds to every operation the token that it needs, the least role of a person that may call it (`x-role`), its errors and its constraints.
+/// Adds to every operation the token that it needs, the least role of a person that may call it
+/// (`x-role`), its errors and its constraints.
 fn finished(mut document: utoipa::openapi::OpenApi) -> Value {
     let bearer = SecurityScheme::Http(HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build());
     document.components.get_or_insert_default().add_security_scheme("token", bearer);
     let rules = rules();
     for (path, item) in &mut document.paths.paths {
-        let operations = [(Method::GET, &mut item.get), (Method::POST, &mut item.post), (Method::DELETE, &mut item.delete)];
+        let operations = [
+            (Method::GET, &mut item.get),
+            (Method::POST, &mut item.post),
+            (Method::DELETE, &mut item.delete),
+        ];
         for (method, operation) in operations {
             let Some(operation) = operation else { continue };
-            let rule = rules.iter().find(|rule| rule.path == path.as_str() && rule.method == method);
+            let rule =
+                rules.iter().find(|rule| rule.path == path.as_str() && rule.method == method);
             if rule.is_some_and(|rule| rule.needs != Needs::Nothing) {
-                operation.security = Some(vec![SecurityRequirement::new::<_, [&str; 0], &str>("token", [])]);
+                operation.security =
+                    Some(vec![SecurityRequirement::new::<_, [&str; 0], &str>("token", [])]);
             }
             if let Some(role) = rule.and_then(|rule| rule.needs.least_person()) {
                 operation.extensions = Some([("x-role", role.name())].into_iter().collect());
             }
-            let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
-            let problem =
-                ResponseBuilder::new().description("An error (RFC 9457)").content("application/problem+json", content).build();
+            let content =
+                ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
+            let problem = ResponseBuilder::new()
+                .description("An error (RFC 9457)")
+                .content("application/problem+json", content)
+                .build();
             operation.responses.responses.insert("default".to_owned(), problem.into());
         }
     }
@@ -195,12 +229,22 @@ fn span(request: &Request) -> tracing::Span {
 
 async fn not_found(uri: Uri) -> Problem {
     let hint = "`/openapi.json` lists the endpoints";
-    Problem::new(StatusCode::NOT_FOUND, "no_route", format!("there is no endpoint {}", uri.path()), hint)
+    Problem::new(
+        StatusCode::NOT_FOUND,
+        "no_route",
+        format!("there is no endpoint {}", uri.path()),
+        hint,
+    )
 }
 
 async fn method_not_allowed(method: Method, uri: Uri) -> Problem {
     let hint = "`/openapi.json` lists the methods of each endpoint";
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "no_method", format!("{} does not support {method}", uri.path()), hint)
+    Problem::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "no_method",
+        format!("{} does not support {method}", uri.path()),
+        hint,
+    )
 }
 
 fn panicked(panic: Box<dyn std::any::Any + Send>) -> Response {

@@ -1,4 +1,5 @@
-//! The one place where a server seals and opens secrets. The rules say who gets which; knows nothing of requests.
+//! The one place where a server seals and opens secrets. The rules say who gets which; knows
+//! nothing of requests.
 
 use std::{
     collections::BTreeSet,
@@ -25,7 +26,8 @@ use swell_raft::Node;
 use swell_security::{IdentityError, SealKey};
 use swell_system::clock::unix_ms;
 
-/// Reads of one version for one user are one event within this time: a repository is polled every minute, and anybody can call a webhook.
+/// Reads of one version for one user are one event within this time: a repository is polled every
+/// minute, and anybody can call a webhook.
 const READ_PERIOD_MS: u64 = 3_600_000;
 /// The most reads that are remembered as recorded.
 const RECORDED_MAX: usize = 100_000;
@@ -44,7 +46,11 @@ impl Secrets {
         Self { node, seal_key, vault, recorded: Mutex::default() }
     }
 
-    pub(crate) fn seal(&self, name: &SecretName, value: &SecretValue) -> Result<NewVersion, IdentityError> {
+    pub(crate) fn seal(
+        &self,
+        name: &SecretName,
+        value: &SecretValue,
+    ) -> Result<NewVersion, IdentityError> {
         let sealed = self.seal_key.seal_envelope(&sealed_for(name), &value.0)?;
         Ok(NewVersion { content: Content::Sealed(sealed), is_text: value.as_text().is_some() })
     }
@@ -59,7 +65,8 @@ impl Secrets {
         Ok(NewVersion { content: Content::Vault(reference), is_text: value.as_text().is_some() })
     }
 
-    /// Keys the digest of a request that holds a value, so that nobody who reads the log can test guesses against it.
+    /// Keys the digest of a request that holds a value, so that nobody who reads the log can test
+    /// guesses against it.
     pub(crate) fn blind(&self, digest: Digest) -> Digest {
         self.seal_key.blind(digest)
     }
@@ -69,23 +76,45 @@ impl Secrets {
         let name = &granted.name;
         let content = granted.content(&self.node.view()).map_err(unavailable(name))?;
         match content {
-            Content::Sealed(sealed) => {
-                Ok(SecretValue(self.seal_key.open_envelope(&sealed_for(name), &sealed).map_err(unavailable(name))?.to_vec()))
-            }
-            Content::Vault(reference) => {
-                self.vault().map_err(unavailable(name))?.read(&reference).await.map_err(unavailable(name))
-            }
+            Content::Sealed(sealed) => Ok(SecretValue(
+                self.seal_key
+                    .open_envelope(&sealed_for(name), &sealed)
+                    .map_err(unavailable(name))?
+                    .to_vec(),
+            )),
+            Content::Vault(reference) => self
+                .vault()
+                .map_err(unavailable(name))?
+                .read(&reference)
+                .await
+                .map_err(unavailable(name)),
         }
     }
 
     /// Opens a version for `user`, and returns it only after the read is recorded as an event.
-    pub(crate) async fn read(&self, granted: &Granted, by: Principal, user: Subject) -> Result<SecretValue, SecretError> {
-        let (name, version, value) = (&granted.name, granted.version.number, self.value(granted).await?);
-        let read = Digest::of(format!("{name} {version} {by} {user} {}", unix_ms() / READ_PERIOD_MS).as_bytes());
+    pub(crate) async fn read(
+        &self,
+        granted: &Granted,
+        by: Principal,
+        user: Subject,
+    ) -> Result<SecretValue, SecretError> {
+        let (name, version, value) =
+            (&granted.name, granted.version.number, self.value(granted).await?);
+        let read = Digest::of(
+            format!("{name} {version} {by} {user} {}", unix_ms() / READ_PERIOD_MS).as_bytes(),
+        );
         let is_recorded = self.recorded().contains(&read);
         if !is_recorded {
-            let action = SecretAction::RecordRead { name: name.clone(), version, user: Some(user), why: None };
-            let proposal = Proposal { idempotency_key: Some(format!("secret:{}", read.hex())), ..Proposal::new(action, by) };
+            let action = SecretAction::RecordRead {
+                name: name.clone(),
+                version,
+                user: Some(user),
+                why: None,
+            };
+            let proposal = Proposal {
+                idempotency_key: Some(format!("secret:{}", read.hex())),
+                ..Proposal::new(action, by)
+            };
             Proposer::propose(&self.node, proposal).await.map_err(unavailable(name))?;
             let mut recorded = self.recorded();
             if recorded.len() >= RECORDED_MAX {
@@ -101,17 +130,28 @@ impl Secrets {
     }
 
     fn vault(&self) -> Result<&Arc<Vault>, VaultError> {
-        self.vault.as_ref().ok_or_else(|| VaultError::Settings("every server needs `address` and `token_file`".to_owned()))
+        self.vault.as_ref().ok_or_else(|| {
+            VaultError::Settings("every server needs `address` and `token_file`".to_owned())
+        })
     }
 }
 
 impl SecretSource for Secrets {
-    fn open<'s>(&'s self, name: &'s SecretName, purpose: Purpose) -> BoxFuture<'s, Result<SecretValue, SecretError>> {
+    fn open<'s>(
+        &'s self,
+        name: &'s SecretName,
+        purpose: Purpose,
+    ) -> BoxFuture<'s, Result<SecretValue, SecretError>> {
         Box::pin(async move {
             let mut decided = access::for_server(&self.node.view(), name, &purpose);
-            // Strangers call webhooks. The leader is asked only about a secret that may have been set just now, or that a developer sends.
+            // Strangers call webhooks. The leader is asked only about a secret that may have been
+            // set just now, or that a developer sends.
             if decided.is_err() || matches!(purpose, Purpose::Login { .. }) {
-                decided = access::for_server(&self.node.linearizable_view().await.map_err(unavailable(name))?, name, &purpose);
+                decided = access::for_server(
+                    &self.node.linearizable_view().await.map_err(unavailable(name))?,
+                    name,
+                    &purpose,
+                );
             }
             let granted = match decided {
                 Ok(granted) => granted,

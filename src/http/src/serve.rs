@@ -1,5 +1,5 @@
-//! Serves the API on a socket: bounded connections and waits, and a graceful stop that waits for answers but not for streams.
-//! Knows nothing of routes.
+//! Serves the API on a socket: bounded connections and waits, and a graceful stop that waits for
+//! answers but not for streams. Knows nothing of routes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -46,10 +46,11 @@ use swell_system::sockets::{Speaks, prepare, speaks};
 const PING_EVERY: Duration = Duration::from_secs(20);
 /// How many requests one HTTP/2 connection may have at once.
 const STREAMS_MAX: u32 = 256;
-/// The buffer of an HTTP/1 connection, in bytes: a head that does not fit is refused with 431. HTTP/2 allows heads of 16 KiB.
+/// The buffer of an HTTP/1 connection, in bytes: a head that does not fit is refused with 431.
+/// HTTP/2 allows heads of 16 KiB.
 const BUFFER_BYTES: usize = 64 << 10;
-/// How long requests may take to finish when the server stops. Then streams are closed, and their clients resume at another server;
-/// WebSockets end with the process.
+/// How long requests may take to finish when the server stops. Then streams are closed, and their
+/// clients resume at another server; WebSockets end with the process.
 const GRACE: Duration = Duration::from_secs(5);
 /// How long an idle connection may take to end when its place is needed.
 const EVICTION_GRACE: Duration = Duration::from_secs(1);
@@ -64,10 +65,11 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// Handshakes that compete with requests for their threads; the others wait in turn.
 const HANDSHAKES_MAX: usize = 4;
 
-/// Serves the API over HTTP/1.1 and HTTP/2 until `stop` completes; then gives requests five seconds to finish. Only loopback may do
-/// without TLS.
+/// Serves the API over HTTP/1.1 and HTTP/2 until `stop` completes; then gives requests five seconds
+/// to finish. Only loopback may do without TLS.
 ///
-/// Accepting waits for nothing: requests are bounded by what they are for (`request_classes`), and connections without one apart from them.
+/// Accepting waits for nothing: requests are bounded by what they are for (`request_classes`), and
+/// connections without one apart from them.
 pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Output = ()>) {
     let front = Arc::new(Front::new(api));
     let mut incoming = select_all(listeners.into_iter().map(TcpListenerStream::new));
@@ -91,7 +93,9 @@ pub async fn serve(listeners: Vec<TcpListener>, api: Api, stop: impl Future<Outp
         let (front, ending, cut) = (Arc::clone(&front), ending.child_token(), cut.child_token());
         let connection = Connection::accept(&front.connections);
         tasks.spawn(async move {
-            if let Some(Err(error)) = cut.run_until_cancelled_owned(front.serve(stream, connection, &ending)).await {
+            if let Some(Err(error)) =
+                cut.run_until_cancelled_owned(front.serve(stream, connection, &ending)).await
+            {
                 tracing::debug!(error, "connection failed");
             }
         });
@@ -130,14 +134,35 @@ impl Front {
         let agent_threads = api.options.agent_threads.clone();
         let (tls, handshakes) = (api.options.tls.clone(), Semaphore::new(HANDSHAKES_MAX));
         let slots = Arc::new(RequestSlots::new(&api.options.limits));
-        let connections = Arc::new(Connections::new(api.options.limits.waiting, slots.places(RequestClass::Agents)));
+        let connections = Arc::new(Connections::new(
+            api.options.limits.waiting,
+            slots.places(RequestClass::Agents),
+        ));
         let mut builder = auto::Builder::new(TokioExecutor::new());
-        builder.http1().timer(TokioTimer::new()).header_read_timeout(head_timeout).max_buf_size(BUFFER_BYTES);
-        builder.http2().timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_EVERY);
+        builder
+            .http1()
+            .timer(TokioTimer::new())
+            .header_read_timeout(head_timeout)
+            .max_buf_size(BUFFER_BYTES);
+        builder
+            .http2()
+            .timer(TokioTimer::new())
+            .keep_alive_interval(PING_EVERY)
+            .keep_alive_timeout(PING_EVERY);
         builder.http2().max_concurrent_streams(STREAMS_MAX);
         let service = TowerToHyperService::new(router(api, slots));
         let (http1, http2) = (builder.clone().http1_only(), builder.http2_only());
-        Self { service, connections, http1, http2, head_timeout, idle_timeout, agent_threads, tls, handshakes }
+        Self {
+            service,
+            connections,
+            http1,
+            http2,
+            head_timeout,
+            idle_timeout,
+            agent_threads,
+            tls,
+            handshakes,
+        }
     }
 
     async fn serve(
@@ -147,17 +172,22 @@ impl Front {
         ending: &CancellationToken,
     ) -> Result<(), BoxError> {
         prepare(&stream, self.idle_timeout)?;
-        let (opening, is_agent) = self.before_requests(&connection, ending, self.opening(&mut stream)).await?;
+        let (opening, is_agent) =
+            self.before_requests(&connection, ending, self.opening(&mut stream)).await?;
         let Some(threads) = self.agent_threads.clone().filter(|_| is_agent) else {
             return self.serve_opened(stream, opening, connection, ending).await;
         };
-        // A socket is watched by the threads on which it was registered. The handshakes of a fleet that comes back are computed there too.
+        // A socket is watched by the threads on which it was registered. The handshakes of a fleet
+        // that comes back are computed there too.
         let (stream, ending) = (stream.into_std()?, ending.clone());
-        let served = async move { self.serve_opened(TcpStream::from_std(stream)?, opening, connection, &ending).await };
+        let served = async move {
+            self.serve_opened(TcpStream::from_std(stream)?, opening, connection, &ending).await
+        };
         AbortOnDropHandle::new(threads.spawn(served)).await?
     }
 
-    /// Bounds a step of a connection that has not asked for anything: by time, and by its place among those that wait.
+    /// Bounds a step of a connection that has not asked for anything: by time, and by its place
+    /// among those that wait.
     async fn before_requests<T>(
         &self,
         connection: &Connection,
@@ -171,7 +201,8 @@ impl Front {
         }
     }
 
-    /// Looks at the beginning of a connection. Also returns whether it is for the session of an agent.
+    /// Looks at the beginning of a connection. Also returns whether it is for the session of an
+    /// agent.
     async fn opening(&self, stream: &mut TcpStream) -> Result<(Opening, bool), BoxError> {
         let spoken = speaks(stream, self.head_timeout).await?;
         let mut start = [0; AGENT_REQUEST.len()];
@@ -180,8 +211,13 @@ impl Front {
         if start[0] != TLS_HANDSHAKE {
             return Ok((Opening::Plain(spoken), start == AGENT_REQUEST));
         }
-        let hello = Box::new(Box::pin(LazyConfigAcceptor::new(Acceptor::default(), stream)).await?.accepted);
-        let is_agent = hello.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == AGENT_SESSION));
+        let hello = Box::new(
+            Box::pin(LazyConfigAcceptor::new(Acceptor::default(), stream)).await?.accepted,
+        );
+        let is_agent = hello
+            .client_hello()
+            .alpn()
+            .is_some_and(|mut offered| offered.any(|name| name == AGENT_SESSION));
         if !is_agent {
             // Its handshake is computed as soon as its turn is over.
             let _turn = self.handshakes.acquire().await?;
@@ -190,8 +226,16 @@ impl Front {
         Ok((Opening::Tls(hello), is_agent))
     }
 
-    async fn handshake(&self, stream: TcpStream, hello: Box<Accepted>) -> Result<Box<TlsStream<TcpStream>>, BoxError> {
-        let config = self.tls.as_ref().ok_or("this server has no certificate")?.config_for(&hello.client_hello());
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        hello: Box<Accepted>,
+    ) -> Result<Box<TlsStream<TcpStream>>, BoxError> {
+        let config = self
+            .tls
+            .as_ref()
+            .ok_or("this server has no certificate")?
+            .config_for(&hello.client_hello());
         Ok(Box::new(StartHandshake::from_parts(*hello, stream).into_stream(config).await?))
     }
 
@@ -205,7 +249,9 @@ impl Front {
         let (stream, spoken) = match opening {
             Opening::Plain(spoken) => (Either::Left(stream), spoken),
             Opening::Tls(hello) => {
-                let stream = self.before_requests(&connection, ending, Box::pin(self.handshake(stream, hello))).await?;
+                let stream = self
+                    .before_requests(&connection, ending, Box::pin(self.handshake(stream, hello)))
+                    .await?;
                 let is_http2 = matches!(stream.get_ref().1.alpn_protocol(), Some(b"h2"));
                 (Either::Right(stream), if is_http2 { Speaks::Http2 } else { Speaks::Http1 })
             }
@@ -230,7 +276,8 @@ impl Front {
         let counted = Arc::clone(&connection);
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(Arc::clone(&peer));
-            let begun = is_private.then(|| (counted.begin(), hyper::service::Service::call(&self.service, request)));
+            let begun = is_private
+                .then(|| (counted.begin(), hyper::service::Service::call(&self.service, request)));
             async move {
                 let Some((in_flight, answer)) = begun else { return Ok(tls_required()) };
                 let response = answer.await?;
@@ -241,7 +288,8 @@ impl Front {
                 Ok::<_, std::convert::Infallible>(hold(response, in_flight))
             }
         });
-        let mut serving = std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+        let mut serving =
+            std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
         tokio::select! {
             served = serving.as_mut() => return served,
             () = ending.cancelled() => {
@@ -263,5 +311,11 @@ impl Front {
 
 fn tls_required() -> Response {
     let hint = "write https:// in place of http://, and revoke a token that was sent unencrypted; machines join with --join";
-    Problem::new(StatusCode::BAD_REQUEST, "tls_required", "plain HTTP is served only on loopback", hint).into_response()
+    Problem::new(
+        StatusCode::BAD_REQUEST,
+        "tls_required",
+        "plain HTTP is served only on loopback",
+        hint,
+    )
+    .into_response()
 }

@@ -1,4 +1,5 @@
-//! The certificates of the API port: the cluster's, and the operator's own for people. Knows nothing of who may do what.
+//! The certificates of the API port: the cluster's, and the operator's own for people. Knows
+//! nothing of who may do what.
 
 use std::{
     path::PathBuf,
@@ -15,7 +16,8 @@ use rustls::{
 
 use swell_security::{Identity, protocols::HTTP1, tls::server_config};
 
-/// Time after which the operator's files are read again, so that a renewed certificate needs no restart.
+/// Time after which the operator's files are read again, so that a renewed certificate needs no
+/// restart.
 const READ_EVERY: Duration = Duration::from_secs(60);
 
 /// TLS of the API port.
@@ -26,7 +28,8 @@ pub struct ApiTls {
 }
 
 impl ApiTls {
-    /// Shows `given` to clients that ask for a host name, and the certificate of `server` to the others. Machines ask for none.
+    /// Shows `given` to clients that ask for a host name, and the certificate of `server` to the
+    /// others. Machines ask for none.
     pub fn new(server: Identity, given: Option<GivenCertificate>) -> Self {
         Self { cluster: for_http(server_config(Arc::new(server))), given }
     }
@@ -68,10 +71,13 @@ impl CertificateFiles {
     fn read(&self) -> Result<Arc<ServerConfig>, CertificateError> {
         let read = || -> Result<ServerConfig, BoxError> {
             let chain = CertificateDer::pem_file_iter(&self.chain)?.collect::<Result<_, _>>()?;
-            let builder = ServerConfig::builder_with_protocol_versions(&[&rustls::version::TLS13]).with_no_client_auth();
+            let builder = ServerConfig::builder_with_protocol_versions(&[&rustls::version::TLS13])
+                .with_no_client_auth();
             Ok(builder.with_single_cert(chain, PrivateKeyDer::from_pem_file(&self.key)?)?)
         };
-        read().map(for_http).map_err(|error| CertificateError { files: self.clone(), reason: error.to_string() })
+        read()
+            .map(for_http)
+            .map_err(|error| CertificateError { files: self.clone(), reason: error.to_string() })
     }
 }
 
@@ -95,7 +101,9 @@ impl GivenCertificate {
             *read_at = Instant::now();
             match self.files.read() {
                 Ok(newer) => *config = newer,
-                Err(error) => tracing::warn!(%error, "failed to read the certificate again, keeping the last one"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read the certificate again, keeping the last one")
+                }
             }
         }
         Arc::clone(config)

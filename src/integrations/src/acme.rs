@@ -1,6 +1,7 @@
 //! Accounts and orders at ACME authorities (RFC 8555). Knows nothing of when an order is due.
 //!
-//! The challenge is `http-01`. Its answer is the token and the account's thumbprint, so gateways need not hear of each order.
+//! The challenge is `http-01`. Its answer is the token and the account's thumbprint, so gateways
+//! need not hear of each order.
 
 use std::{fmt::Display, pin::Pin, sync::Arc, time::Duration};
 
@@ -9,8 +10,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full};
 use instant_acme::{
-    AccountBuilder, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, Error, ExternalAccountKey, HttpClient,
-    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    AccountBuilder, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, Error,
+    ExternalAccountKey, HttpClient, Identifier, NewAccount, NewOrder, Order, OrderStatus,
+    RetryPolicy,
 };
 use reqwest::{Certificate, Client};
 
@@ -48,8 +50,17 @@ impl CertificateOrders for Acme {
         Box::pin(in_time(self.clone().make_account(authority.clone())))
     }
 
-    fn order(&self, host: &HostName, account: &Account, authority: &Authority) -> BoxFuture<'static, Result<Issued, OrderError>> {
-        Box::pin(in_time(self.clone().make_certificate(host.clone(), account.clone(), authority.clone())))
+    fn order(
+        &self,
+        host: &HostName,
+        account: &Account,
+        authority: &Authority,
+    ) -> BoxFuture<'static, Result<Issued, OrderError>> {
+        Box::pin(in_time(self.clone().make_certificate(
+            host.clone(),
+            account.clone(),
+            authority.clone(),
+        )))
     }
 }
 
@@ -58,7 +69,8 @@ impl Acme {
         let mut binding = None;
         if let Some((id, secret)) = &authority.binding {
             let value = self.secrets.open(secret, Purpose::Administration).await.map_err(failed)?;
-            let key = BASE64_URL_SAFE_NO_PAD.decode(value.as_text().unwrap_or_default().trim().trim_end_matches('='));
+            let key = BASE64_URL_SAFE_NO_PAD
+                .decode(value.as_text().unwrap_or_default().trim().trim_end_matches('='));
             binding = Some(ExternalAccountKey::new(
                 id.clone(),
                 &key.map_err(|_| failed(format!("the secret {secret} is not base64url")))?,
@@ -66,42 +78,67 @@ impl Acme {
         }
         let contact = authority.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = Vec::from_iter(contact.as_deref());
-        let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let (account, credentials) =
-            builder(&authority)?.create(&new, authority.directory, binding.as_ref()).await.map_err(refused)?;
-        let sealed =
-            self.seal_key.seal_envelope(ACCOUNT_PURPOSE, &serde_json::to_vec(&credentials).map_err(failed)?).map_err(failed)?;
+        let new = NewAccount {
+            contact: &contact,
+            terms_of_service_agreed: true,
+            only_return_existing: false,
+        };
+        let (account, credentials) = builder(&authority)?
+            .create(&new, authority.directory, binding.as_ref())
+            .await
+            .map_err(refused)?;
+        let sealed = self
+            .seal_key
+            .seal_envelope(ACCOUNT_PURPOSE, &serde_json::to_vec(&credentials).map_err(failed)?)
+            .map_err(failed)?;
         Ok(Account { thumbprint: account.key_thumbprint().to_owned(), sealed })
     }
 
-    async fn make_certificate(self, host: HostName, account: Account, authority: Authority) -> Result<Issued, OrderError> {
-        let credentials = self.seal_key.open_envelope(ACCOUNT_PURPOSE, &account.sealed).map_err(failed)?;
+    async fn make_certificate(
+        self,
+        host: HostName,
+        account: Account,
+        authority: Authority,
+    ) -> Result<Issued, OrderError> {
+        let credentials =
+            self.seal_key.open_envelope(ACCOUNT_PURPOSE, &account.sealed).map_err(failed)?;
         let account = builder(&authority)?
             .from_credentials(serde_json::from_slice(&credentials).map_err(failed)?)
             .await
             .map_err(refused)?;
-        let mut order = account.new_order(&NewOrder::new(&[Identifier::Dns(host.to_string())])).await.map_err(refused)?;
+        let mut order = account
+            .new_order(&NewOrder::new(&[Identifier::Dns(host.to_string())]))
+            .await
+            .map_err(refused)?;
         validate(&mut order).await?;
         let (key, request) = key_and_request(host.as_str()).map_err(failed)?;
         order.finalize_csr(&request).await.map_err(refused)?;
         let chain = order.poll_certificate(&POLLING).await.map_err(refused)?;
-        let SiteCertificate { names, not_before, not_after, .. } = SiteCertificate::parse(&chain, &key).map_err(failed)?;
+        let SiteCertificate { names, not_before, not_after, .. } =
+            SiteCertificate::parse(&chain, &key).map_err(failed)?;
         // An expired one would be ordered again at once, and for ever.
         if !names.contains(&host.to_string()) || not_after.0 <= swell_system::clock::unix_ms() {
-            return Err(failed("the authority sent a certificate that has expired, or is for another host"));
+            return Err(failed(
+                "the authority sent a certificate that has expired, or is for another host",
+            ));
         }
-        let sealed_key = self.seal_key.seal_envelope(&HostCertificate::sealed_for(&host), key.as_bytes()).map_err(failed)?;
+        let sealed_key = self
+            .seal_key
+            .seal_envelope(&HostCertificate::sealed_for(&host), key.as_bytes())
+            .map_err(failed)?;
         Ok(Issued { chain, sealed_key, not_before, not_after })
     }
 }
 
 /// Has the authority ask a gateway, unless it has done so lately.
 async fn validate(order: &mut Order) -> Result<(), OrderError> {
-    if let Some(mut authorization) = order.authorizations().next().await.transpose().map_err(refused)?
+    if let Some(mut authorization) =
+        order.authorizations().next().await.transpose().map_err(refused)?
         && authorization.status == AuthorizationStatus::Pending
     {
-        let mut challenge =
-            authorization.challenge(ChallengeType::Http01).ok_or_else(|| failed("the authority offers no http-01 challenge"))?;
+        let mut challenge = authorization
+            .challenge(ChallengeType::Http01)
+            .ok_or_else(|| failed("the authority offers no http-01 challenge"))?;
         challenge.set_ready().await.map_err(refused)?;
     }
     let ended = order.poll_ready(&POLLING).await;
@@ -111,7 +148,8 @@ async fn validate(order: &mut Order) -> Result<(), OrderError> {
     // The challenge says more than the order.
     if let Some(Ok(mut authorization)) = order.authorizations().next().await
         && let Ok(state) = authorization.refresh().await
-        && let Some(detail) = state.challenges.iter().find_map(|challenge| challenge.error.as_ref()?.detail.clone())
+        && let Some(detail) =
+            state.challenges.iter().find_map(|challenge| challenge.error.as_ref()?.detail.clone())
     {
         return Err(failed(format!("the authority could not validate the host: {detail}")));
     }
@@ -133,7 +171,9 @@ fn refused(error: Error) -> OrderError {
 
 fn builder(authority: &Authority) -> Result<AccountBuilder, OrderError> {
     let destination = match &authority.ca {
-        Some(pem) => Destination::HttpsVerifiedBy(Certificate::from_pem_bundle(pem.as_bytes()).map_err(failed)?),
+        Some(pem) => Destination::HttpsVerifiedBy(
+            Certificate::from_pem_bundle(pem.as_bytes()).map_err(failed)?,
+        ),
         None => Destination::HttpsPublic,
     };
     Ok(instant_acme::Account::builder_with_http(Box::new(Http(
@@ -150,8 +190,15 @@ impl HttpClient for Http {
         request: hyper::Request<BodyWrapper<Bytes>>,
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
         let (client, (head, body)) = (self.0.clone(), request.into_parts());
-        let broken =
-            |error| Error::Other(format!("failed to reach the authority: {}", client::describe(error, REQUEST_TIMEOUT)).into());
+        let broken = |error| {
+            Error::Other(
+                format!(
+                    "failed to reach the authority: {}",
+                    client::describe(error, REQUEST_TIMEOUT)
+                )
+                .into(),
+            )
+        };
         Box::pin(async move {
             let body = body.collect().await.map_err(|error| Error::Other(error.into()))?.to_bytes();
             let response = client

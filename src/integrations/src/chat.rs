@@ -1,4 +1,5 @@
-//! Notifications as messages for a chat, in the format of Slack's incoming webhooks, which Mattermost accepts too: `{"text": "…"}`.
+//! Notifications as messages for a chat, in the format of Slack's incoming webhooks, which
+//! Mattermost accepts too: `{"text": "…"}`.
 
 use serde_json::{Value, json};
 
@@ -6,13 +7,17 @@ use serde_json::{Value, json};
 const LINES_MAX: usize = 5;
 const REASON_CHARS_MAX: usize = 300;
 
-/// The message about `count` events, of which `events` are the first, as the API shows them. Each gets a sentence, and a link into the
-/// dashboard at `dashboard`.
+/// The message about `count` events, of which `events` are the first, as the API shows them. Each
+/// gets a sentence, and a link into the dashboard at `dashboard`.
 pub(crate) fn payload(events: &[Value], count: u64, dashboard: &str) -> String {
     let line = |event: &Value| {
         let text = |key: &str| event[key].as_str().unwrap_or_default();
         let reason: String = text("why").chars().take(REASON_CHARS_MAX).collect();
-        let sentence = if reason.is_empty() { format!("{}.", text("summary")) } else { format!("{}: {reason}", text("summary")) };
+        let sentence = if reason.is_empty() {
+            format!("{}.", text("summary"))
+        } else {
+            format!("{}: {reason}", text("summary"))
+        };
         format!("{} {}/ui{}", harmless(&sentence), dashboard.trim_end_matches('/'), page(event))
     };
     let mut lines: Vec<String> = events.iter().take(LINES_MAX).map(line).collect();
@@ -32,9 +37,11 @@ fn page(event: &Value) -> String {
     }
 }
 
-/// Text that people and services wrote must not mention a channel, or hide an address behind a label. It becomes one line.
+/// Text that people and services wrote must not mention a channel, or hide an address behind a
+/// label. It becomes one line.
 fn harmless(text: &str) -> String {
-    let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace("](", "] (");
+    let escaped =
+        text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace("](", "] (");
     let mut plain = String::new();
     let mut characters = escaped.chars().peekable();
     while let Some(character) = characters.next() {
@@ -55,7 +62,8 @@ mod tests {
     fn message_has_a_sentence_and_a_link_for_each_event_and_mentions_nobody() {
         let approval = json!({ "subject": "rollout/r7", "summary": "The rollout of shop@12 to production waits for approval" });
         let hostile = json!({ "subject": "cluster", "summary": "It failed", "why": "<!channel> @here\n[bank](http://evil)" });
-        let message: Value = serde_json::from_str(&payload(&[approval, hostile], 9, "https://swell.test/")).unwrap();
+        let message: Value =
+            serde_json::from_str(&payload(&[approval, hostile], 9, "https://swell.test/")).unwrap();
         let expected = "The rollout of shop@12 to production waits for approval. https://swell.test/ui/rollouts/r7\n\
             It failed: &lt;!channel&gt; @\u{200b}here [bank] (http://evil) https://swell.test/ui/activity\n\
             There are 7 more of this kind.";

@@ -1,4 +1,5 @@
-//! Builds HTTP clients by the crate's rule for proxies and certificates. Knows nothing of what they request.
+//! Builds HTTP clients by the crate's rule for proxies and certificates. Knows nothing of what they
+//! request.
 
 use std::{error::Error as _, io, iter, time::Duration};
 
@@ -43,7 +44,10 @@ pub(crate) fn build(destination: Destination, timeout: Duration) -> reqwest::Res
 }
 
 /// Reads the body of a response. Returns `None` as soon as it is longer than `bytes_max`.
-pub(crate) async fn body(mut response: Response, bytes_max: usize) -> reqwest::Result<Option<Vec<u8>>> {
+pub(crate) async fn body(
+    mut response: Response,
+    bytes_max: usize,
+) -> reqwest::Result<Option<Vec<u8>>> {
     let mut bytes = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         if bytes.len() + chunk.len() > bytes_max {
@@ -62,8 +66,12 @@ pub(crate) fn describe(error: reqwest::Error, timeout: Millis) -> String {
     let error = error.without_url();
     let cause = iter::successors(error.source(), |&cause| cause.source()).last().unwrap_or(&error);
     match cause.downcast_ref::<io::Error>() {
-        Some(cause) if cause.kind() == io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-        Some(cause) if cause.kind() == io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
+        Some(cause) if cause.kind() == io::ErrorKind::ConnectionRefused => {
+            "connection refused".to_owned()
+        }
+        Some(cause) if cause.kind() == io::ErrorKind::ConnectionReset => {
+            "connection reset".to_owned()
+        }
         _ => cause.to_string(),
     }
 }

@@ -25,7 +25,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// The client of the forges' APIs.
 pub struct CommitStatuses {
     secrets: Arc<dyn SecretSource>,
-    /// For http and for https. The system's authorities are read only where they are needed: a machine may have none.
+    /// For http and for https. The system's authorities are read only where they are needed: a
+    /// machine may have none.
     clients: [OnceCell<Client>; 2],
 }
 
@@ -35,18 +36,28 @@ impl CommitStatuses {
         Self { secrets, clients: Default::default() }
     }
 
-    async fn post(&self, forge: &Forge, repository: &str, status: &PendingStatus) -> Result<(), StatusFailure> {
+    async fn post(
+        &self,
+        forge: &Forge,
+        repository: &str,
+        status: &PendingStatus,
+    ) -> Result<(), StatusFailure> {
         let passing = |why: String| StatusFailure { why, is_final: false };
         let failed = |error: reqwest::Error| passing(error_chain::chain(&error));
         let Some(secret) = &forge.token_secret else { return Ok(()) };
-        let token = self.secrets.open(secret, Purpose::Administration).await.map_err(|error| passing(error.to_string()))?;
+        let token = self
+            .secrets
+            .open(secret, Purpose::Administration)
+            .await
+            .map_err(|error| passing(error.to_string()))?;
         let token = String::from_utf8_lossy(token.0.trim_ascii());
         let (path, body) = request(forge, repository, status);
         let url = format!("{}/{path}", forge.api());
         let is_https = url.starts_with("https:");
         let destination = if is_https { Destination::HttpsPublic } else { Destination::Http };
         let build = || async move { client::build(destination, ANSWER_WITHIN) };
-        let client = self.clients[usize::from(is_https)].get_or_try_init(build).await.map_err(failed)?;
+        let client =
+            self.clients[usize::from(is_https)].get_or_try_init(build).await.map_err(failed)?;
         let request = client.post(&url).json(&body);
         let request = match token.split_once(':') {
             Some((user, password)) => request.basic_auth(user, Some(password)),
@@ -58,7 +69,9 @@ impl CommitStatuses {
             300..=399 => (true, "the repository may have moved; correct the pipeline's source"),
             401 | 403 => (false, "check that the token is valid and may write commit statuses"),
             408 | 409 | 429 | 500.. => (false, "it is tried again"),
-            _ => (true, "check that the commit is there, and that the token may see the repository"),
+            _ => {
+                (true, "check that the commit is there, and that the token may see the repository")
+            }
         };
         Err(StatusFailure { why: format!("{url} answered {answer}; {hint}"), is_final })
     }
@@ -78,7 +91,8 @@ impl StatusSender for CommitStatuses {
 /// The path below the forge's API, and the body.
 fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, Value) {
     let PendingStatus { pipeline, commit, git_ref, build, state, .. } = status;
-    let (name, description) = (format!("swell/{pipeline}"), format!("{state}: swell status {build}"));
+    let (name, description) =
+        (format!("swell/{pipeline}"), format!("{state}: swell status {build}"));
     // Data Center knows stopped builds only from version 8.
     let (github, gitlab, cloud, center) = match CommitState::from(*state) {
         CommitState::Pending => ("pending", "pending", "INPROGRESS", "INPROGRESS"),
@@ -94,19 +108,27 @@ fn request(forge: &Forge, repository: &str, status: &PendingStatus) -> (String, 
             let mut body = json!({ "state": gitlab, "name": name, "description": description });
             // Without one it looks for a branch with the commit, which a fork's has not.
             if git_ref != "HEAD" {
-                body["ref"] =
-                    json!(git_ref.strip_prefix("refs/heads/").or(git_ref.strip_prefix("refs/tags/")).unwrap_or(git_ref));
+                body["ref"] = json!(
+                    git_ref
+                        .strip_prefix("refs/heads/")
+                        .or(git_ref.strip_prefix("refs/tags/"))
+                        .unwrap_or(git_ref)
+                );
             }
             (format!("projects/{}/statuses/{commit}", repository.replace('/', "%2F")), body)
         }
         Provider::BitbucketCloud => {
             // Its keys have at most 40 characters.
             let key = Digest::of(name.as_bytes()).hex();
-            (format!("repositories/{repository}/commit/{commit}/statuses/build"), bitbucket(cloud, &key[..40]))
+            (
+                format!("repositories/{repository}/commit/{commit}/statuses/build"),
+                bitbucket(cloud, &key[..40]),
+            )
         }
-        Provider::BitbucketDc => {
-            (format!("projects/{}/commits/{commit}/builds", repository.replace('/', "/repos/")), bitbucket(center, &name))
-        }
+        Provider::BitbucketDc => (
+            format!("projects/{}/commits/{commit}/builds", repository.replace('/', "/repos/")),
+            bitbucket(center, &name),
+        ),
         Provider::Github | Provider::Gitea | Provider::Forgejo | Provider::Gogs => (
             format!("repos/{repository}/statuses/{commit}"),
             json!({ "state": github, "context": name, "description": description }),

@@ -47,12 +47,25 @@ impl Gates {
 }
 
 impl GateClient for Gates {
-    fn check(&self, instance: SocketAddr, host: &str, path: &str) -> BoxFuture<'static, Result<(), String>> {
+    fn check(
+        &self,
+        instance: SocketAddr,
+        host: &str,
+        path: &str,
+    ) -> BoxFuture<'static, Result<(), String>> {
         // The slash ends the host, so that a path such as `@other/` cannot name another one.
-        let request =
-            self.instances.get(format!("http://{instance}/{}", path.strip_prefix('/').unwrap_or(path))).header("host", host);
+        let request = self
+            .instances
+            .get(format!("http://{instance}/{}", path.strip_prefix('/').unwrap_or(path)))
+            .header("host", host);
         Box::pin(async move {
-            match request.send().await.map_err(|error| client::describe(error, CHECK_TIMEOUT))?.status().as_u16() {
+            match request
+                .send()
+                .await
+                .map_err(|error| client::describe(error, CHECK_TIMEOUT))?
+                .status()
+                .as_u16()
+            {
                 200..400 => Ok(()),
                 status => Err(format!("status {status}")),
             }
@@ -61,7 +74,9 @@ impl GateClient for Gates {
 
     fn query(&self, query: &str, ago: Millis) -> BoxFuture<'static, Result<f64, QueryError>> {
         let (prometheus, query) = (self.prometheus.clone(), query.to_owned());
-        Box::pin(async move { prometheus.ok_or(QueryError::NotConfigured)?.query(&query, ago).await })
+        Box::pin(
+            async move { prometheus.ok_or(QueryError::NotConfigured)?.query(&query, ago).await },
+        )
     }
 }
 

@@ -1,10 +1,13 @@
-//! The HTTP clients with which a server reaches other systems. Knows nothing of when they are called, or of the API.
+//! The HTTP clients with which a server reaches other systems. Knows nothing of when they are
+//! called, or of the API.
 //!
 //! All of them follow one rule for proxies and certificates:
 //!
-//! - Requests go directly to their address. Only the https of forges and of public certificate authorities is reached through `https_proxy`.
-//!   Plain HTTP never goes through a proxy, which would see the credentials.
-//! - https is verified by the system's authorities, or by those in `SSL_CERT_FILE`. Where a setting names a `ca_file`, only that file counts.
+//! - Requests go directly to their address. Only the https of forges and of public certificate
+//!   authorities is reached through `https_proxy`. Plain HTTP never goes through a proxy, which
+//!   would see the credentials.
+//! - https is verified by the system's authorities, or by those in `SSL_CERT_FILE`. Where a setting
+//!   names a `ca_file`, only that file counts.
 //! - No redirect is followed, and every request has a timeout.
 //!
 //! The modules:

@@ -1,4 +1,5 @@
-//! Sends instant queries to one Prometheus. Its URL and credentials appear in no message. Knows nothing of what the numbers mean.
+//! Sends instant queries to one Prometheus. Its URL and credentials appear in no message. Knows
+//! nothing of what the numbers mean.
 
 mod answer;
 
@@ -35,20 +36,28 @@ pub struct PrometheusSettings {
 
 impl fmt::Debug for PrometheusSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PrometheusSettings").field("token_file", &self.token_file).finish_non_exhaustive()
+        f.debug_struct("PrometheusSettings")
+            .field("token_file", &self.token_file)
+            .finish_non_exhaustive()
     }
 }
 
 /// A mistake in the settings for Prometheus.
 #[derive(Debug, thiserror::Error)]
 pub enum PrometheusError {
-    #[error("--prometheus is not a valid URL; write http://HOST:PORT or https://HOST/PREFIX, and percent-encode a password")]
+    #[error(
+        "--prometheus is not a valid URL; write http://HOST:PORT or https://HOST/PREFIX, and percent-encode a password"
+    )]
     Url,
-    #[error("--prometheus has a user or password, and --prometheus-token-file is set too; remove one of them")]
+    #[error(
+        "--prometheus has a user or password, and --prometheus-token-file is set too; remove one of them"
+    )]
     TwoLogins,
     #[error("failed to read --prometheus-token-file: {0}")]
     Token(String),
-    #[error("failed to set up the HTTP client of Prometheus; for https install ca-certificates, or set SSL_CERT_FILE")]
+    #[error(
+        "failed to set up the HTTP client of Prometheus; for https install ca-certificates, or set SSL_CERT_FILE"
+    )]
     Client(#[from] reqwest::Error),
 }
 
@@ -74,14 +83,22 @@ impl Prometheus {
             read_token(file)?;
         }
         let client = client::build(destination, TIMEOUT.as_duration())?;
-        Ok(Self { url, token_file: settings.token_file.clone(), client, running: Semaphore::new(QUERIES_MAX) })
+        Ok(Self {
+            url,
+            token_file: settings.token_file.clone(),
+            client,
+            running: Semaphore::new(QUERIES_MAX),
+        })
     }
 
     /// Evaluates `query` at `ago` before the present, by this server's clock.
     pub(crate) async fn query(&self, query: &str, ago: Millis) -> Result<f64, QueryError> {
         let request = self.request(query, ago).await.map_err(|why| failed(why, &[]))?;
-        let Ok(_permit) = tokio::time::timeout(TIMEOUT.as_duration(), self.running.acquire()).await else {
-            return Err(QueryError::Failed(format!("other queries of gates kept Prometheus busy for {TIMEOUT}")));
+        let Ok(_permit) = tokio::time::timeout(TIMEOUT.as_duration(), self.running.acquire()).await
+        else {
+            return Err(QueryError::Failed(format!(
+                "other queries of gates kept Prometheus busy for {TIMEOUT}"
+            )));
         };
         let secrets = secrets_of(&request);
         self.send(request).await.map_err(|error| match error {
@@ -92,10 +109,15 @@ impl Prometheus {
 
     async fn request(&self, query: &str, ago: Millis) -> Result<Request, String> {
         let (mut url, at_ms) = (self.url.clone(), unix_ms().saturating_sub(ago.0));
-        url.query_pairs_mut().append_pair("query", query).append_pair("time", &format!("{}.{:03}", at_ms / 1000, at_ms % 1000));
+        url.query_pairs_mut()
+            .append_pair("query", query)
+            .append_pair("time", &format!("{}.{:03}", at_ms / 1000, at_ms % 1000));
         let mut request = self.client.get(url);
         if let Some(file) = self.token_file.clone() {
-            let read = tokio::time::timeout(TIMEOUT.as_duration(), tokio::task::spawn_blocking(move || read_token(&file)));
+            let read = tokio::time::timeout(
+                TIMEOUT.as_duration(),
+                tokio::task::spawn_blocking(move || read_token(&file)),
+            );
             let Ok(Ok(token)) = read.await else {
                 return Err(format!("failed to read --prometheus-token-file within {TIMEOUT}"));
             };
@@ -110,13 +132,17 @@ impl Prometheus {
         let status = response.status().as_u16();
         match client::body(response, ANSWER_BYTES_MAX).await.map_err(unanswered)? {
             Some(body) => answer::read(status, &body),
-            None => Err(QueryError::Failed(format!("status {status} with an answer longer than {} MiB", ANSWER_BYTES_MAX >> 20))),
+            None => Err(QueryError::Failed(format!(
+                "status {status} with an answer longer than {} MiB",
+                ANSWER_BYTES_MAX >> 20
+            ))),
         }
     }
 }
 
 fn read_token(file: &Path) -> Result<String, PrometheusError> {
-    let token = tokens::read(file).map_err(|error| PrometheusError::Token(swell_system::error_chain::chain(&error)))?;
+    let token = tokens::read(file)
+        .map_err(|error| PrometheusError::Token(swell_system::error_chain::chain(&error)))?;
     token
         .filter(|token| !token.is_empty())
         .ok_or_else(|| PrometheusError::Token(format!("{} is missing or empty", file.display())))
@@ -139,9 +165,13 @@ fn secrets_of(request: &Request) -> Vec<String> {
     secrets
 }
 
-/// Makes a message fit for events and terminals. Secrets are masked before it is cut, so that no part of one remains.
+/// Makes a message fit for events and terminals. Secrets are masked before it is cut, so that no
+/// part of one remains.
 fn failed(why: String, secrets: &[String]) -> QueryError {
-    let mut why = secrets.iter().fold(why, |why, secret| why.replace(secret, "***")).replace(char::is_control, " ");
+    let mut why = secrets
+        .iter()
+        .fold(why, |why, secret| why.replace(secret, "***"))
+        .replace(char::is_control, " ");
     why.truncate(why.floor_char_boundary(MESSAGE_BYTES_MAX));
     QueryError::Failed(why)
 }

@@ -1,5 +1,5 @@
-//! Reads fields of Vault's key-value store of version 2, and renews the server's token. Values stay in memory, and no message quotes an
-//! answer. Knows nothing of who gets them.
+//! Reads fields of Vault's key-value store of version 2, and renews the server's token. Values stay
+//! in memory, and no message quotes an answer. Knows nothing of who gets them.
 
 use std::{
     collections::BTreeMap,
@@ -53,7 +53,9 @@ pub enum VaultError {
     Reference,
     #[error("failed to reach Vault: {0}")]
     Away(String),
-    #[error("failed to use {0} in Vault: {1}; check the path, and the policy of the server's token")]
+    #[error(
+        "failed to use {0} in Vault: {1}; check the path, and the policy of the server's token"
+    )]
     Refused(String, StatusCode),
     #[error("{0} in Vault has no field `{1}` with a text of at most {VALUE_BYTES_MAX} bytes")]
     NoField(String, String),
@@ -75,18 +77,28 @@ impl Vault {
     /// # Errors
     /// The first mistake in them.
     pub fn open(settings: VaultSettings) -> Result<Self, VaultError> {
-        let wrong = |key: &str, error: &dyn std::fmt::Display| VaultError::Settings(format!("`{key}`: {error}"));
+        let wrong = |key: &str, error: &dyn std::fmt::Display| {
+            VaultError::Settings(format!("`{key}`: {error}"))
+        };
         let url = Url::parse(&settings.address).map_err(|error| wrong("address", &error))?;
         let destination = match (url.scheme(), &settings.ca_file) {
             ("https", None) => Destination::Https,
             ("https", Some(file)) => {
                 let pem = fs::read(file).map_err(|error| wrong("ca_file", &error))?;
-                Destination::HttpsVerifiedBy(Certificate::from_pem_bundle(&pem).map_err(|error| wrong("ca_file", &error))?)
+                Destination::HttpsVerifiedBy(
+                    Certificate::from_pem_bundle(&pem).map_err(|error| wrong("ca_file", &error))?,
+                )
             }
             ("http", _) if url.host_str().is_some_and(is_loopback) => Destination::Http,
-            _ => return Err(wrong("address", &"write https://HOST:PORT; plain HTTP is only for loopback")),
+            _ => {
+                return Err(wrong(
+                    "address",
+                    &"write https://HOST:PORT; plain HTTP is only for loopback",
+                ));
+            }
         };
-        let client = client::build(destination, ANSWER_WITHIN).map_err(|error| wrong("ca_file", &chain(&error)))?;
+        let client = client::build(destination, ANSWER_WITHIN)
+            .map_err(|error| wrong("ca_file", &chain(&error)))?;
         Ok(Self { settings, client, reads: Mutex::default() })
     }
 
@@ -94,9 +106,10 @@ impl Vault {
     pub async fn keep_token(self: Arc<Self>) {
         loop {
             let pause_secs = match self.call(Method::POST, "auth/token/renew-self").await {
-                Ok(answer) => {
-                    answer["auth"]["lease_duration"].as_u64().filter(|secs| *secs > 0).map_or(RENEW_SECS_MAX, |secs| secs / 3)
-                }
+                Ok(answer) => answer["auth"]["lease_duration"]
+                    .as_u64()
+                    .filter(|secs| *secs > 0)
+                    .map_or(RENEW_SECS_MAX, |secs| secs / 3),
                 // The token is not of a kind that is renewed.
                 Err(VaultError::Refused(_, StatusCode::BAD_REQUEST)) => RENEW_SECS_MAX,
                 Err(error) => {
@@ -113,29 +126,43 @@ impl Vault {
     /// # Errors
     /// When `place` is malformed, or Vault does not give that field.
     pub async fn newest(&self, place: &str) -> Result<(VaultReference, SecretValue), VaultError> {
-        let (path, field) = place.split_once('#').filter(|_| place.len() <= REFERENCE_BYTES_MAX).ok_or(VaultError::Reference)?;
-        let is_plain =
-            |part: &str| !matches!(part, "" | "." | "..") && part.chars().all(|c| c.is_alphanumeric() || "-_.@".contains(c));
+        let (path, field) = place
+            .split_once('#')
+            .filter(|_| place.len() <= REFERENCE_BYTES_MAX)
+            .ok_or(VaultError::Reference)?;
+        let is_plain = |part: &str| {
+            !matches!(part, "" | "." | "..")
+                && part.chars().all(|c| c.is_alphanumeric() || "-_.@".contains(c))
+        };
         if !path.contains("/data/") || !path.split('/').all(is_plain) {
             return Err(VaultError::Reference);
         }
         let answer = self.call(Method::GET, path).await?;
-        let version = answer["data"]["metadata"]["version"].as_u64().ok_or(VaultError::Reference)?;
+        let version =
+            answer["data"]["metadata"]["version"].as_u64().ok_or(VaultError::Reference)?;
         let reference = VaultReference { path: path.to_owned(), field: field.to_owned(), version };
         field_of(&answer, &reference).map(|value| (reference, value))
     }
 
-    /// Reads a value. While Vault is away, returns what it gave last: a rollback should not wait for it.
+    /// Reads a value. While Vault is away, returns what it gave last: a rollback should not wait
+    /// for it.
     pub fn read(self: &Arc<Self>, reference: &VaultReference) -> Read {
         let mut reads = self.reads.lock().unwrap_or_else(PoisonError::into_inner);
         let last = match reads.get(reference) {
-            Some((began, read)) if began.elapsed() < SHARED_FOR || read.peek().is_none() => return read.clone(),
+            Some((began, read)) if began.elapsed() < SHARED_FOR || read.peek().is_none() => {
+                return read.clone();
+            }
             Some((_, read)) => read.peek().cloned().and_then(Result::ok),
             None => None,
         };
         let (vault, wanted) = (Arc::clone(self), reference.clone());
         let read = async move {
-            match (vault.call(Method::GET, &format!("{}?version={}", wanted.path, wanted.version)).await, last) {
+            match (
+                vault
+                    .call(Method::GET, &format!("{}?version={}", wanted.path, wanted.version))
+                    .await,
+                last,
+            ) {
                 (Err(VaultError::Away(_)), Some(last)) => Ok(last),
                 (answer, _) => field_of(&answer?, &wanted),
             }
@@ -159,7 +186,11 @@ impl Vault {
             _ => return Err(VaultError::Settings("`token_file` does not exist".to_owned())),
         };
         let url = format!("{}/v1/{path}", self.settings.address.trim_end_matches('/'));
-        let mut request = self.client.request(method, url).header("x-vault-token", token).header("x-vault-request", "true");
+        let mut request = self
+            .client
+            .request(method, url)
+            .header("x-vault-token", token)
+            .header("x-vault-request", "true");
         if let Some(namespace) = &self.settings.namespace {
             request = request.header("x-vault-namespace", namespace);
         }
@@ -171,12 +202,18 @@ impl Vault {
             400..=405 => return Err(VaultError::Refused(path.to_owned(), status)),
             _ => return Err(VaultError::Away(format!("it answered {status}"))),
         }
-        let bytes = client::body(response, ANSWER_BYTES_MAX).await.map_err(away)?.unwrap_or_default();
-        serde_json::from_slice(&bytes).map_err(|_| VaultError::Away("its answer is not JSON, or too long".to_owned()))
+        let bytes =
+            client::body(response, ANSWER_BYTES_MAX).await.map_err(away)?.unwrap_or_default();
+        serde_json::from_slice(&bytes)
+            .map_err(|_| VaultError::Away("its answer is not JSON, or too long".to_owned()))
     }
 }
 
-fn field_of(answer: &Value, VaultReference { path, field, .. }: &VaultReference) -> Result<SecretValue, VaultError> {
+fn field_of(
+    answer: &Value,
+    VaultReference { path, field, .. }: &VaultReference,
+) -> Result<SecretValue, VaultError> {
     let text = answer["data"]["data"][field].as_str().filter(|text| text.len() <= VALUE_BYTES_MAX);
-    text.map(|text| SecretValue(text.into())).ok_or_else(|| VaultError::NoField(path.clone(), field.clone()))
+    text.map(|text| SecretValue(text.into()))
+        .ok_or_else(|| VaultError::NoField(path.clone(), field.clone()))
 }

@@ -1,5 +1,6 @@
-//! Receivers of notifications over HTTP, signed as Standard Webhooks says (standardwebhooks.com). Addresses and secrets come from the server's
-//! file and reach neither state nor the log. Knows nothing of what is sent when.
+//! Receivers of notifications over HTTP, signed as Standard Webhooks says (standardwebhooks.com).
+//! Addresses and secrets come from the server's file and reach neither state nor the log. Knows
+//! nothing of what is sent when.
 
 use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Arc, time::Duration};
 
@@ -70,9 +71,13 @@ pub enum WebhookError {
     TooMany,
     #[error("two webhooks are called {0}; give each its own name")]
     SameName(ReceiverName),
-    #[error("the `url` of webhook {0} is not valid; write http://HOST:PORT/PATH or https://HOST/PATH")]
+    #[error(
+        "the `url` of webhook {0} is not valid; write http://HOST:PORT/PATH or https://HOST/PATH"
+    )]
     Url(ReceiverName),
-    #[error("webhook {0} needs either `secret_file`, or `format = \"chat\"` with a `dashboard_url` such as https://HOST:PORT")]
+    #[error(
+        "webhook {0} needs either `secret_file`, or `format = \"chat\"` with a `dashboard_url` such as https://HOST:PORT"
+    )]
     Format(ReceiverName),
     #[error("failed to read the secret of a webhook in {0}; name a file that the server may read")]
     Unreadable(PathBuf, #[source] io::Error),
@@ -80,7 +85,9 @@ pub enum WebhookError {
         "{0} does not hold `whsec_` and {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes in base64; `echo whsec_$(head -c 32 /dev/urandom | base64)` makes a secret"
     )]
     Secret(PathBuf),
-    #[error("failed to set up the HTTP client of webhooks; for https install ca-certificates, or set SSL_CERT_FILE")]
+    #[error(
+        "failed to set up the HTTP client of webhooks; for https install ca-certificates, or set SSL_CERT_FILE"
+    )]
     Client(#[from] reqwest::Error),
 }
 
@@ -91,7 +98,10 @@ pub type RenderEvent = fn(Event) -> Value;
 ///
 /// # Errors
 /// The first mistake in them.
-pub fn receivers(settings: &[WebhookSettings], render: RenderEvent) -> Result<Vec<Arc<dyn NotificationReceiver>>, WebhookError> {
+pub fn receivers(
+    settings: &[WebhookSettings],
+    render: RenderEvent,
+) -> Result<Vec<Arc<dyn NotificationReceiver>>, WebhookError> {
     if settings.len() > RECEIVERS_MAX {
         return Err(WebhookError::TooMany);
     }
@@ -99,7 +109,10 @@ pub fn receivers(settings: &[WebhookSettings], render: RenderEvent) -> Result<Ve
     if let Some(second) = settings.iter().find(|webhook| !names.insert(&webhook.name)) {
         return Err(WebhookError::SameName(second.name.clone()));
     }
-    settings.iter().map(|settings| Ok(Arc::new(Webhook::open(settings.clone(), render)?) as _)).collect()
+    settings
+        .iter()
+        .map(|settings| Ok(Arc::new(Webhook::open(settings.clone(), render)?) as _))
+        .collect()
 }
 
 struct Webhook {
@@ -117,17 +130,27 @@ impl Webhook {
         render: RenderEvent,
     ) -> Result<Self, WebhookError> {
         let Ok(url) = Url::parse(&url) else { return Err(WebhookError::Url(name)) };
-        let Some(destination) = Destination::of_scheme(url.scheme()) else { return Err(WebhookError::Url(name)) };
+        let Some(destination) = Destination::of_scheme(url.scheme()) else {
+            return Err(WebhookError::Url(name));
+        };
         let delivery = match (format, secret_file, dashboard_url.map(|url| Url::parse(&url))) {
             (Format::Events, Some(file), None) => {
-                let secret = fs::read_to_string(&file).map_err(|error| WebhookError::Unreadable(file.clone(), error))?;
+                let secret = fs::read_to_string(&file)
+                    .map_err(|error| WebhookError::Unreadable(file.clone(), error))?;
                 Delivery::Events(SigningKey::parse(&secret).ok_or(WebhookError::Secret(file))?)
             }
             (Format::Chat, None, Some(Ok(dashboard))) => Delivery::Chat { dashboard },
             _ => return Err(WebhookError::Format(name)),
         };
         let client = client::build(destination, ANSWER_WITHIN)?;
-        Ok(Self { name, url, topics: topics.unwrap_or_else(|| Topic::ALL.into()), delivery, client, render })
+        Ok(Self {
+            name,
+            url,
+            topics: topics.unwrap_or_else(|| Topic::ALL.into()),
+            delivery,
+            client,
+            render,
+        })
     }
 }
 
@@ -144,18 +167,31 @@ impl NotificationReceiver for Webhook {
         let request = self.client.post(self.url.clone()).header("content-type", "application/json");
         let events: Vec<Value> = notification.events.iter().cloned().map(self.render).collect();
         let request = match &self.delivery {
-            Delivery::Chat { dashboard } => request.body(chat::payload(&events, notification.count, dashboard.as_str())),
+            Delivery::Chat { dashboard } => {
+                request.body(chat::payload(&events, notification.count, dashboard.as_str()))
+            }
             Delivery::Events(key) => {
-                let (id, now_secs, body) =
-                    (format!("msg_{}", notification.id.hex()), unix_ms() / 1000, payload(notification, &events));
+                let (id, now_secs, body) = (
+                    format!("msg_{}", notification.id.hex()),
+                    unix_ms() / 1000,
+                    payload(notification, &events),
+                );
                 let request = request.header("webhook-signature", key.sign(&id, now_secs, &body));
                 request.header("webhook-id", id).header("webhook-timestamp", now_secs).body(body)
             }
         };
         Box::pin(async move {
             // The address may hold a secret of the receiver.
-            let status = request.send().await.map_err(|error| error_chain::chain(&error.without_url()))?.status();
-            if status.is_success() { Ok(()) } else { Err(format!("the receiver answered {status}")) }
+            let status = request
+                .send()
+                .await
+                .map_err(|error| error_chain::chain(&error.without_url()))?
+                .status();
+            if status.is_success() {
+                Ok(())
+            } else {
+                Err(format!("the receiver answered {status}"))
+            }
         })
     }
 }
@@ -175,7 +211,10 @@ impl SigningKey {
     }
 
     fn sign(&self, id: &str, at_secs: u64, body: &str) -> String {
-        format!("v1,{}", STANDARD.encode(hmac_sha256(&self.0, &[format!("{id}.{at_secs}.{body}").as_bytes()])))
+        format!(
+            "v1,{}",
+            STANDARD.encode(hmac_sha256(&self.0, &[format!("{id}.{at_secs}.{body}").as_bytes()]))
+        )
     }
 }
 
@@ -187,7 +226,8 @@ mod tests {
     #[test]
     fn signature_is_that_of_the_standards_example() {
         let key = SigningKey::parse("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").unwrap();
-        let signature = key.sign("msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, r#"{"test": 2432232314}"#);
+        let signature =
+            key.sign("msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, r#"{"test": 2432232314}"#);
         assert_eq!(signature, "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
     }
 
@@ -202,8 +242,12 @@ mod tests {
             ("http://chat", 2, "two webhooks"),
             ("http://chat", 17, "more than 16"),
         ] {
-            let settings = serde_json::from_value(json!({ "name": "chat", "url": url, "secret_file": file.path() })).unwrap();
-            let error = receivers(&vec![settings; times], |_| Value::Null).err().unwrap().to_string();
+            let settings = serde_json::from_value(
+                json!({ "name": "chat", "url": url, "secret_file": file.path() }),
+            )
+            .unwrap();
+            let error =
+                receivers(&vec![settings; times], |_| Value::Null).err().unwrap().to_string();
             assert!(error.contains(words) && !error.contains("hush"), "{error}");
         }
     }

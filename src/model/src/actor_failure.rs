@@ -1,4 +1,5 @@
-//! Records of actors that fail again and again, so that people see why a build or rollout makes no progress.
+//! Records of actors that fail again and again, so that people see why a build or rollout makes no
+//! progress.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use crate::{
 /// An actor that keeps failing. The record is removed when it works again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActorFailure {
-    /// Subject of the actor. Those without one of their own share the cluster, and the record is of the first that failed.
+    /// Subject of the actor. Those without one of their own share the cluster, and the record is of
+    /// the first that failed.
     pub subject: Subject,
     /// The actor's last error.
     pub why: String,
@@ -21,12 +23,22 @@ pub struct ActorFailure {
     pub since: Timestamp,
 }
 
-/// Returns the changes after which exactly the subjects of `failing` have a record: the error of a new one, none for one that works again.
-pub fn changes(recorded: &[ActorFailure], failing: &BTreeMap<Subject, String>) -> Vec<(Subject, Option<String>)> {
-    let is_recorded = |subject: &Subject| recorded.iter().any(|failure| failure.subject == *subject);
-    let new =
-        failing.iter().filter(|(subject, _)| !is_recorded(subject)).map(|(subject, why)| (subject.clone(), Some(why.clone())));
-    let over = recorded.iter().map(|failure| &failure.subject).filter(|subject| !failing.contains_key(subject));
+/// Returns the changes after which exactly the subjects of `failing` have a record: the error of a
+/// new one, none for one that works again.
+pub fn changes(
+    recorded: &[ActorFailure],
+    failing: &BTreeMap<Subject, String>,
+) -> Vec<(Subject, Option<String>)> {
+    let is_recorded =
+        |subject: &Subject| recorded.iter().any(|failure| failure.subject == *subject);
+    let new = failing
+        .iter()
+        .filter(|(subject, _)| !is_recorded(subject))
+        .map(|(subject, why)| (subject.clone(), Some(why.clone())));
+    let over = recorded
+        .iter()
+        .map(|failure| &failure.subject)
+        .filter(|subject| !failing.contains_key(subject));
     new.chain(over.map(|subject| (subject.clone(), None))).collect()
 }
 
@@ -50,10 +62,17 @@ mod tests {
 
     #[test]
     fn failures_are_recorded_once_and_cleared() {
-        let (old, kept, new) = (Subject::Build(BuildId(1)), Subject::Cluster, Subject::Rollout(RolloutId(2)));
-        let marked =
-            [&old, &kept].map(|subject| ActorFailure { subject: subject.clone(), why: "it fails".into(), since: Timestamp(1) });
-        let failing = BTreeMap::from([(kept, "it fails still".to_owned()), (new.clone(), "it fails".to_owned())]);
+        let (old, kept, new) =
+            (Subject::Build(BuildId(1)), Subject::Cluster, Subject::Rollout(RolloutId(2)));
+        let marked = [&old, &kept].map(|subject| ActorFailure {
+            subject: subject.clone(),
+            why: "it fails".into(),
+            since: Timestamp(1),
+        });
+        let failing = BTreeMap::from([
+            (kept, "it fails still".to_owned()),
+            (new.clone(), "it fails".to_owned()),
+        ]);
         assert_eq!(changes(&marked, &failing), [(new, Some("it fails".to_owned())), (old, None)]);
         assert_eq!(changes(&[], &BTreeMap::new()), []);
     }

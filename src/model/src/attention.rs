@@ -1,4 +1,5 @@
-//! Decides which deployments and builds a person should look at now. Knows nothing of how they are shown.
+//! Decides which deployments and builds a person should look at now. Knows nothing of how they are
+//! shown.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -34,14 +35,18 @@ pub enum AttentionKind {
 impl AttentionKind {
     /// Whether a reason that arose at `at` still counts at `now`.
     pub fn is_current(self, at: Option<Timestamp>, now: Timestamp) -> bool {
-        matches!(self, Self::Broken | Self::NeedsDecision) || at.is_some_and(|at| now.since(at) < LISTED_FOR)
+        matches!(self, Self::Broken | Self::NeedsDecision)
+            || at.is_some_and(|at| now.since(at) < LISTED_FOR)
     }
 }
 
 /// The last rollout of `deployment`, if it ended badly and no other has begun since.
 pub fn bad_end(deployment: &Deployment) -> Option<(AttentionKind, &PastRollout)> {
-    let last =
-        deployment.history.iter().find(|past| past.end != RolloutState::Canceled).filter(|_| deployment.rollout.is_none())?;
+    let last = deployment
+        .history
+        .iter()
+        .find(|past| past.end != RolloutState::Canceled)
+        .filter(|_| deployment.rollout.is_none())?;
     match last.end {
         RolloutState::Failed => Some((AttentionKind::NeedsDecision, last)),
         RolloutState::RolledBack => Some((AttentionKind::RolledBack, last)),
@@ -53,11 +58,19 @@ pub fn bad_end(deployment: &Deployment) -> Option<(AttentionKind, &PastRollout)>
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn failed_build<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Option<Build>, TablesError> {
-    let newest: Vec<BuildByPipeline> = tables.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), BUILDS_READ_MAX)?;
-    let Some(oldest_failure) = newest.iter().rposition(|listed| listed.state.is_failure()) else { return Ok(None) };
+pub fn failed_build<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Option<Build>, TablesError> {
+    let newest: Vec<BuildByPipeline> =
+        tables.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), BUILDS_READ_MAX)?;
+    let Some(oldest_failure) = newest.iter().rposition(|listed| listed.state.is_failure()) else {
+        return Ok(None);
+    };
     for listed in &newest[..=oldest_failure] {
-        if let Some(build) = tables.get::<Build>(&key(listed.build.0))?.filter(|build| build.is_of_default_branch) {
+        if let Some(build) =
+            tables.get::<Build>(&key(listed.build.0))?.filter(|build| build.is_of_default_branch)
+        {
             return Ok(build.state.is_failure().then_some(build));
         }
     }
@@ -107,8 +120,12 @@ mod tests {
         world.start(&release, Purpose::Deploy).unwrap();
         assert_eq!(bad_end(&world.deployment()), None);
 
-        let is_current = |kind: AttentionKind, now| kind.is_current(Some(Timestamp(0)), Timestamp(now));
-        assert!(is_current(AttentionKind::RolledBack, LISTED_FOR.0 - 1) && !is_current(AttentionKind::RolledBack, LISTED_FOR.0));
+        let is_current =
+            |kind: AttentionKind, now| kind.is_current(Some(Timestamp(0)), Timestamp(now));
+        assert!(
+            is_current(AttentionKind::RolledBack, LISTED_FOR.0 - 1)
+                && !is_current(AttentionKind::RolledBack, LISTED_FOR.0)
+        );
         assert!(is_current(AttentionKind::NeedsDecision, LISTED_FOR.0));
     }
 }

@@ -1,4 +1,5 @@
-//! Backups: the content that they hold, their description, and the cluster's record of them. Knows nothing of files or encryption.
+//! Backups: the content that they hold, their description, and the cluster's record of them. Knows
+//! nothing of files or encryption.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +29,8 @@ pub struct RecoveryPoint {
     /// Time of the last command, by the cluster's clock.
     pub at: Timestamp,
     pub generation: u64,
-    /// Term of the last log entry. Of two survivors the one with the higher term is ahead, and then the one with the higher index.
+    /// Term of the last log entry. Of two survivors the one with the higher term is ahead, and then
+    /// the one with the higher index.
     pub term: u64,
     /// Index of the last log entry.
     pub index: u64,
@@ -95,21 +97,27 @@ impl Record for BackupStatus {
     }
 }
 
-/// The generation that follows `former`: the time in seconds, so that a second restore of one backup outranks the first, of which the backup
-/// knows nothing.
+/// The generation that follows `former`: the time in seconds, so that a second restore of one
+/// backup outranks the first, of which the backup knows nothing.
 pub fn next_generation(former: u64, now: Timestamp) -> u64 {
     former.saturating_add(1).max(now.0 / 1000)
 }
 
-/// The longest that a gateway waits for the fleet's reports: longer than a target takes to be declared lost.
+/// The longest that a gateway waits for the fleet's reports: longer than a target takes to be
+/// declared lost.
 const REPORTS_AWAITED_MAX: Duration = Duration::from_secs(90);
 
-/// The log index from which routes are good for a gateway that holds those of `held` and has `waited`. None while it should keep its own:
-/// they are of an earlier generation, and restored state names instances that may be long gone.
+/// The log index from which routes are good for a gateway that holds those of `held` and has
+/// `waited`. None while it should keep its own: they are of an earlier generation, and restored
+/// state names instances that may be long gone.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn first_routes<T: ReadTables>(tables: &T, held: StateVersion, waited: Duration) -> Result<Option<u64>, TablesError> {
+pub fn first_routes<T: ReadTables>(
+    tables: &T,
+    held: StateVersion,
+    waited: Duration,
+) -> Result<Option<u64>, TablesError> {
     let cluster = Cluster::load(tables)?;
     if held == StateVersion::default() || held.cluster >= cluster.generation {
         return Ok(Some(0));
@@ -126,11 +134,14 @@ fn has_fleet_reported<T: ReadTables>(tables: &T) -> Result<bool, TablesError> {
     Ok(known.len() >= u64::from(Cluster::load(tables)?.target_count))
 }
 
-/// The content without which a cluster cannot go on: bundles of hosted repositories, images, segments of the archive, and the artifacts that run or
-/// could be rolled back to. The caller adds the segments that other segments list.
+/// The content without which a cluster cannot go on: bundles of hosted repositories, images,
+/// segments of the archive, and the artifacts that run or could be rolled back to. The caller adds
+/// the segments that other segments list.
 pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, TablesError> {
     let mut needed = BTreeSet::new();
-    tables.for_each(Scan::all(), |uses: ArtifactUse| needed.extend((uses.needed > 0).then_some(uses.digest)))?;
+    tables.for_each(Scan::all(), |uses: ArtifactUse| {
+        needed.extend((uses.needed > 0).then_some(uses.digest))
+    })?;
     let mut content = BTreeSet::new();
     tables.for_each(Scan::all(), |artifact: Artifact| {
         if artifact.deleted_at.is_none() && needed.contains(&artifact.digest) {
@@ -144,7 +155,9 @@ pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, 
         content.extend(stored.image.layers.iter().flat_map(|layer| [layer.digest, layer.manifest]))
     })?;
     tables.for_each(Scan::all(), |bundle: Bundle| content.extend([bundle.digest]))?;
-    tables.for_each(Scan::all(), |segment: ArchiveSegment| content.extend([segment.summary.digest]))?;
+    tables.for_each(Scan::all(), |segment: ArchiveSegment| {
+        content.extend([segment.summary.digest])
+    })?;
     Ok(content)
 }
 
@@ -152,15 +165,21 @@ pub fn essential_content<T: ReadTables>(tables: &T) -> Result<BTreeSet<Digest>, 
 pub fn left_out_artifacts<T: ReadTables>(tables: &T) -> Result<Vec<Digest>, TablesError> {
     let (essential, mut left_out) = (essential_content(tables)?, Vec::new());
     tables.for_each(Scan::all(), |artifact: Artifact| {
-        left_out.extend((artifact.deleted_at.is_none() && !essential.contains(&artifact.digest)).then_some(artifact.digest));
+        left_out.extend(
+            (artifact.deleted_at.is_none() && !essential.contains(&artifact.digest))
+                .then_some(artifact.digest),
+        );
     })?;
     Ok(left_out)
 }
 
-/// The public keys in a file of recipients. None if it holds none, or anything else, such as a secret key, which must not be sent anywhere.
+/// The public keys in a file of recipients. None if it holds none, or anything else, such as a
+/// secret key, which must not be sent anywhere.
 pub fn recipients_in(text: &str) -> Option<Vec<String>> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let keys: Option<Vec<String>> = lines.map(|line| line.starts_with("age1").then(|| line.to_owned())).collect();
+    let lines =
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let keys: Option<Vec<String>> =
+        lines.map(|line| line.starts_with("age1").then(|| line.to_owned())).collect();
     keys.filter(|keys| !keys.is_empty())
 }
 
@@ -174,17 +193,24 @@ mod tests {
     };
 
     #[test]
-    fn gateway_keeps_routes_of_an_earlier_generation_until_the_fleet_has_reported_to_present_servers() {
+    fn gateway_keeps_routes_of_an_earlier_generation_until_the_fleet_has_reported_to_present_servers()
+     {
         let (mut world, _) = World::with_fleet(2, FILE);
         world.ok(ServerAction::Found { server: 4, info: server_info(4).into() });
         world.connect(4, &[0].into());
         let Cluster { generation, revision, .. } = Cluster::load(&world.tables).unwrap();
-        let (earlier, present) =
-            (StateVersion { cluster: generation - 1, index: 9 }, StateVersion { cluster: generation, index: 9 });
-        let first = |world: &World, held, waited| first_routes(&world.tables, held, waited).unwrap();
+        let (earlier, present) = (
+            StateVersion { cluster: generation - 1, index: 9 },
+            StateVersion { cluster: generation, index: 9 },
+        );
+        let first =
+            |world: &World, held, waited| first_routes(&world.tables, held, waited).unwrap();
         assert_eq!(first(&world, earlier, REPORTS_AWAITED_MAX), None);
         assert_eq!(first(&world, earlier, Duration::MAX), Some(revision));
-        assert_eq!([present, StateVersion::default()].map(|held| first(&world, held, Duration::ZERO)), [Some(0); 2]);
+        assert_eq!(
+            [present, StateVersion::default()].map(|held| first(&world, held, Duration::ZERO)),
+            [Some(0); 2]
+        );
         world.connect(4, &[0, 1].into());
         assert!(first(&world, earlier, Duration::ZERO) > Some(revision));
     }
@@ -199,7 +225,11 @@ mod tests {
     #[test]
     fn backup_with_other_content_has_another_name() {
         let name_of = |content: &[u8]| {
-            BackupManifest { sections: [("builds".into(), Digest::of(content))].into(), ..BackupManifest::default() }.digest()
+            BackupManifest {
+                sections: [("builds".into(), Digest::of(content))].into(),
+                ..BackupManifest::default()
+            }
+            .digest()
         };
         assert_eq!(name_of(b"one"), name_of(b"one"));
         assert_ne!(name_of(b"one"), name_of(b"other"));
@@ -208,15 +238,28 @@ mod tests {
     #[test]
     fn export_of_the_seal_key_is_recorded_beside_the_newest_backup() {
         let mut world = World::new();
-        let backup = world.ok(ClusterAction::RecordBackup { manifest: Digest::default(), missing_objects: 2 }).events[0].at;
+        let backup = world
+            .ok(ClusterAction::RecordBackup { manifest: Digest::default(), missing_objects: 2 })
+            .events[0]
+            .at;
         let export = world.ok(ClusterAction::ExportSealKey).events[0].at;
-        let expected = BackupStatus { created_at: Some(backup), missing_objects: 2, seal_key_exported_at: Some(export) };
+        let expected = BackupStatus {
+            created_at: Some(backup),
+            missing_objects: 2,
+            seal_key_exported_at: Some(export),
+        };
         assert_eq!(BackupStatus::load(&world.tables).unwrap(), expected);
     }
 
     #[test]
     fn secret_key_is_no_recipient() {
-        assert_eq!(recipients_in("# ada\nage1pq1a\n\n age1pq1b\n").unwrap(), ["age1pq1a", "age1pq1b"]);
-        assert_eq!((recipients_in("age1pq1a\nAGE-SECRET-KEY-PQ-1A\n"), recipients_in("# nobody")), (None, None));
+        assert_eq!(
+            recipients_in("# ada\nage1pq1a\n\n age1pq1b\n").unwrap(),
+            ["age1pq1a", "age1pq1b"]
+        );
+        assert_eq!(
+            (recipients_in("age1pq1a\nAGE-SECRET-KEY-PQ-1A\n"), recipients_in("# nobody")),
+            (None, None)
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Changes of records by applied commands, for projections and actors. Events, in contrast, are for people and for audit. Knows nothing
-//! of who follows the changes.
+//! Changes of records by applied commands, for projections and actors. Events, in contrast, are for
+//! people and for audit. Knows nothing of who follows the changes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,7 +9,8 @@ use crate::{
     event::Event,
     flag::FlagSet,
     fleet::{
-        Environment, EnvironmentMembers, LostTargets, PortLeases, Presence, RegisteredGateway, Target, observation::Observation,
+        Environment, EnvironmentMembers, LostTargets, PortLeases, Presence, RegisteredGateway,
+        Target, observation::Observation,
     },
     ids::PipelineName,
     pipeline::{ConsideredRef, Pipeline},
@@ -20,7 +21,8 @@ use crate::{
     task::TaskRun,
 };
 
-/// A changed record as it is now. Records that nobody follows, such as answers and indexes, have no change.
+/// A changed record as it is now. Records that nobody follows, such as answers and indexes, have no
+/// change.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
     Cluster(Arc<Cluster>),
@@ -53,7 +55,8 @@ pub enum Change {
     Removed(Table, Key),
 }
 
-/// The changes of one batch of log entries, in order. Published once, after the batch was committed.
+/// The changes of one batch of log entries, in order. Published once, after the batch was
+/// committed.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AppliedBatch {
     /// Log index of the last entry of the batch.
@@ -83,7 +86,8 @@ impl<'t, T> RecordingTables<'t, T> {
         self.changes.into_values().flatten().collect()
     }
 
-    /// Takes the uses of releases before and after, for each record that changed since the last call.
+    /// Takes the uses of releases before and after, for each record that changed since the last
+    /// call.
     pub(crate) fn take_uses(&mut self) -> Vec<(Uses, Uses)> {
         std::mem::take(&mut self.uses).into_values().collect()
     }
@@ -130,7 +134,8 @@ impl<T: Tables> Tables for RecordingTables<'_, T> {
         }
         self.tables.delete::<R>(key)?;
         if R::IS_FOLLOWED {
-            self.changes.insert((R::TABLE, key.clone()), Some(Change::Removed(R::TABLE, key.clone())));
+            self.changes
+                .insert((R::TABLE, key.clone()), Some(Change::Removed(R::TABLE, key.clone())));
         }
         Ok(())
     }

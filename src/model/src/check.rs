@@ -1,5 +1,5 @@
-//! Names the safety checks of the rules, so that the simulation can remove each one and prove that it notices. Knows nothing of what they
-//! check.
+//! Names the safety checks of the rules, so that the simulation can remove each one and prove that
+//! it notices. Knows nothing of what they check.
 
 /// A check of the rules that the simulation removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,5 +1,6 @@
-//! The time in state, which follows the leader's wall clock only as far as that is plausible, so that a jump of the clock expires
-//! nothing. Knows nothing of leaders or of what the time is used for.
+//! The time in state, which follows the leader's wall clock only as far as that is plausible, so
+//! that a jump of the clock expires nothing. Knows nothing of leaders or of what the time is used
+//! for.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,24 +9,28 @@ use crate::units::{Millis, Timestamp};
 /// The most by which one command advances the time beyond the monotonic time that passed.
 pub const CLOCK_STEP_MAX: Millis = Millis::from_secs(5);
 
-/// Speed at which the adopted time catches up with the wall clock, as a multiple of monotonic time and in addition to it.
+/// Speed at which the adopted time catches up with the wall clock, as a multiple of monotonic time
+/// and in addition to it.
 const EXTRA_SPEED: u64 = 5;
 
 /// Time for which the wall clock must be ahead by the same amount before its leader may confirm it.
 pub const CLOCK_CONFIRM_AFTER: Millis = Millis::from_secs(600);
 
-/// The latest wall clock by which a cluster begins: 2031. Nothing else tells whether the first one is right, and time never runs back. Neither
-/// this nor [`BEGINNING`] may change once released, since servers of all versions must adopt the same time.
+/// The latest wall clock by which a cluster begins: 2031. Nothing else tells whether the first one
+/// is right, and time never runs back. Neither this nor [`BEGINNING`] may change once released,
+/// since servers of all versions must adopt the same time.
 const BEGINNING_MAX: Timestamp = Timestamp(1_924_992_000_000);
 
-/// Time of a cluster whose first wall clock is later than [`BEGINNING_MAX`], until one is confirmed: 2026.
+/// Time of a cluster whose first wall clock is later than [`BEGINNING_MAX`], until one is
+/// confirmed: 2026.
 const BEGINNING: Timestamp = Timestamp(1_767_225_600_000);
 
 /// Difference up to which two wall clocks agree. More than reading another server's clock may take.
 const CLOCK_SKEW_MAX: Millis = Millis::from_secs(2);
 
-/// The latest time that the clocks of a majority have reached, so that a minority moves it neither way. `others` has an item for each other
-/// voter, `None` where its clock is not known. It is `own` where that agrees, and where too few clocks are known.
+/// The latest time that the clocks of a majority have reached, so that a minority moves it neither
+/// way. `others` has an item for each other voter, `None` where its clock is not known. It is `own`
+/// where that agrees, and where too few clocks are known.
 pub fn majority_time(own: Timestamp, others: &[Option<Timestamp>]) -> Timestamp {
     let mut known: Vec<Timestamp> = others.iter().flatten().copied().chain([own]).collect();
     known.sort_unstable();
@@ -55,7 +60,8 @@ pub struct ClockDisagreement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClusterClock {
     pub now: Timestamp,
-    /// Sum of the monotonic time between commands. No wall clock moves it, and it stands still while the servers are down.
+    /// Sum of the monotonic time between commands. No wall clock moves it, and it stands still
+    /// while the servers are down.
     pub uptime: Millis,
     /// Monotonic time of the last command.
     last: MonotonicTime,
@@ -65,17 +71,24 @@ pub struct ClusterClock {
 impl ClusterClock {
     /// Adopts `wall` as far as it is plausible `monotonic` time after the last command.
     ///
-    /// - If the wall clock is ahead, the time advances by up to [`CLOCK_STEP_MAX`] more than has passed, and at most six times as fast as monotonic
-    ///   time. So a flood of commands adopts a jump no sooner than a few would.
+    /// - If the wall clock is ahead, the time advances by up to [`CLOCK_STEP_MAX`] more than has
+    ///   passed, and at most six times as fast as monotonic time. So a flood of commands adopts a
+    ///   jump no sooner than a few would.
     /// - If the wall clock is behind, the time advances at half speed instead of standing still.
     /// - The first wall clock is adopted as it is, unless it is later than [`BEGINNING_MAX`].
     pub fn advance(&mut self, wall: Timestamp, monotonic: MonotonicTime) {
         let same_run = monotonic.run == self.last.run;
-        let passed = if same_run { monotonic.elapsed.0.saturating_sub(self.last.elapsed.0) } else { 0 };
+        let passed =
+            if same_run { monotonic.elapsed.0.saturating_sub(self.last.elapsed.0) } else { 0 };
         self.uptime = Millis(self.uptime.0.saturating_add(passed));
         // The monotonic times of two processes cannot be compared.
-        let step = if same_run { passed.saturating_mul(EXTRA_SPEED).min(CLOCK_STEP_MAX.0) } else { CLOCK_STEP_MAX.0 };
-        let elapsed = if same_run { monotonic.elapsed.max(self.last.elapsed) } else { monotonic.elapsed };
+        let step = if same_run {
+            passed.saturating_mul(EXTRA_SPEED).min(CLOCK_STEP_MAX.0)
+        } else {
+            CLOCK_STEP_MAX.0
+        };
+        let elapsed =
+            if same_run { monotonic.elapsed.max(self.last.elapsed) } else { monotonic.elapsed };
         self.last = MonotonicTime { run: monotonic.run, elapsed };
         if self.now == Timestamp(0) {
             if wall <= BEGINNING_MAX {
@@ -87,17 +100,22 @@ impl ClusterClock {
         let earliest = self.now.0.saturating_add(passed / 2);
         let latest = self.now.0.saturating_add(passed).saturating_add(step);
         self.now = Timestamp(wall.0.clamp(earliest, latest));
-        // Less is caught up with soon: each command that comes a little late makes such a difference, also by a correct clock.
+        // Less is caught up with soon: each command that comes a little late makes such a
+        // difference, also by a correct clock.
         self.disagreement = (wall.0 > latest.saturating_add(CLOCK_STEP_MAX.0)).then(|| {
             let offset = wall.0.saturating_sub(elapsed.0);
-            let known = self.disagreement.filter(|known| same_run && known.offset.abs_diff(offset) <= CLOCK_STEP_MAX.0);
+            let known = self
+                .disagreement
+                .filter(|known| same_run && known.offset.abs_diff(offset) <= CLOCK_STEP_MAX.0);
             known.unwrap_or(ClockDisagreement { since: elapsed, offset })
         });
     }
 
     /// Whether the wall clock has been ahead by the same amount for [`CLOCK_CONFIRM_AFTER`].
     pub fn is_steadily_ahead(&self) -> bool {
-        self.disagreement.is_some_and(|known| self.last.elapsed.0.saturating_sub(known.since.0) >= CLOCK_CONFIRM_AFTER.0)
+        self.disagreement.is_some_and(|known| {
+            self.last.elapsed.0.saturating_sub(known.since.0) >= CLOCK_CONFIRM_AFTER.0
+        })
     }
 
     /// Adopts `wall`, however far it is ahead. An earlier time is ignored.
@@ -131,16 +149,23 @@ mod tests {
 
     #[test]
     fn minority_of_clocks_does_not_move_the_time() {
-        let [behind, right, close, ahead] = [START - YEAR, START, START + 900, START + YEAR].map(Timestamp);
+        let [behind, right, close, ahead] =
+            [START - YEAR, START, START + 900, START + YEAR].map(Timestamp);
         for wrong in [behind, ahead] {
             assert_eq!(majority_time(wrong, &[Some(right), Some(right)]), right);
             assert_eq!(majority_time(right, &[Some(wrong), Some(close)]), right);
-            assert_eq!(majority_time(wrong, &[Some(wrong), Some(right), Some(right), Some(right)]), right);
+            assert_eq!(
+                majority_time(wrong, &[Some(wrong), Some(right), Some(right), Some(right)]),
+                right
+            );
         }
         assert_eq!(majority_time(ahead, &[Some(right)]), right);
         assert_eq!(majority_time(ahead, &[Some(right), None]), right);
         assert_eq!(majority_time(right, &[Some(ahead), Some(ahead)]), ahead);
-        assert_eq!((majority_time(ahead, &[]), majority_time(ahead, &[None, None])), (ahead, ahead));
+        assert_eq!(
+            (majority_time(ahead, &[]), majority_time(ahead, &[None, None])),
+            (ahead, ahead)
+        );
     }
 
     #[test]
@@ -157,7 +182,10 @@ mod tests {
         for (ahead, disagrees) in [(5000, false), (5001, true)] {
             let mut clock = running(1);
             clock.advance(Timestamp(START + 7000 + ahead), at(1, 2000));
-            assert_eq!((clock.now, clock.disagreement.is_some()), (Timestamp(START + 7000), disagrees));
+            assert_eq!(
+                (clock.now, clock.disagreement.is_some()),
+                (Timestamp(START + 7000), disagrees)
+            );
         }
     }
 
@@ -170,9 +198,17 @@ mod tests {
     #[test]
     fn correct_clock_never_disagrees_however_its_commands_come() {
         let mut clock = running(1);
-        // Both clocks read 20 ms apart, several commands within a millisecond, one that others overtook, and a slow one.
-        for (wall, elapsed) in [(2000, 2020), (2021, 2021), (2022, 2021), (2500, 2500), (2400, 2400), (2501, 2501), (9000, 9900)]
-        {
+        // Both clocks read 20 ms apart, several commands within a millisecond, one that others
+        // overtook, and a slow one.
+        for (wall, elapsed) in [
+            (2000, 2020),
+            (2021, 2021),
+            (2022, 2021),
+            (2500, 2500),
+            (2400, 2400),
+            (2501, 2501),
+            (9000, 9900),
+        ] {
             clock.advance(Timestamp(START + wall), at(1, elapsed));
             assert_eq!(clock.disagreement, None, "at {wall} ms");
         }

@@ -1,4 +1,5 @@
-//! Records of the cluster as a whole: its leadership, time and next numbers, and the answers that are kept for retries.
+//! Records of the cluster as a whole: its leadership, time and next numbers, and the answers that
+//! are kept for retries.
 
 pub(crate) mod apply;
 
@@ -27,8 +28,8 @@ pub const IDEMPOTENCY_KEYS_MAX: u64 = 200_000;
 /// The record of the cluster as a whole, of which there is one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Raised by a restore or recovery. Agents and gateways ignore states of an earlier generation: see
-    /// [`BeginGeneration`](crate::command::ClusterAction::BeginGeneration).
+    /// Raised by a restore or recovery. Agents and gateways ignore states of an earlier generation:
+    /// see [`BeginGeneration`](crate::command::ClusterAction::BeginGeneration).
     pub generation: u64,
     pub epoch: Epoch,
     /// Id of the server that leads.
@@ -53,7 +54,8 @@ pub struct Cluster {
     /// Number of the last run of a task.
     pub last_task: u64,
     pub next_target: u32,
-    /// Number of targets in the fleet. Numbers of removed ones never return, so [`next_target`](Self::next_target) is no count.
+    /// Number of targets in the fleet. Numbers of removed ones never return, so
+    /// [`next_target`](Self::next_target) is no count.
     pub target_count: u32,
     /// Number of the next segment of the archive.
     #[serde(default)]
@@ -63,7 +65,8 @@ pub struct Cluster {
     /// How full the leader last found the content store.
     #[serde(default)]
     pub content_level: Level,
-    /// Whether the index of targets by label is complete. It is not in a cluster that was founded before there was one.
+    /// Whether the index of targets by label is complete. It is not in a cluster that was founded
+    /// before there was one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_label_index: bool,
 }

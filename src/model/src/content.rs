@@ -1,5 +1,5 @@
-//! Rules for the copies of content on several servers: their number, their places, and when the store counts as full or is swept.
-//! Knows nothing of bytes.
+//! Rules for the copies of content on several servers: their number, their places, and when the
+//! store counts as full or is swept. Knows nothing of bytes.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -22,7 +22,8 @@ const SWEEP_EARLY_AFTER: Millis = Millis::from_secs(3600);
 /// The least time between two sweeps at a water mark.
 const SWEEP_AT_WATER_MARK_EVERY: Millis = Millis::from_secs(600);
 
-/// A sweep is due before its time once forgotten caches have so many bytes, and as many as those that are kept.
+/// A sweep is due before its time once forgotten caches have so many bytes, and as many as those
+/// that are kept.
 const FORGOTTEN_BYTES_MIN: u64 = 1 << 30;
 
 /// Usage of a disk, or of all servers' disks, against the water marks.
@@ -31,7 +32,8 @@ pub enum Level {
     /// Below both water marks.
     #[default]
     Normal,
-    /// At the low mark: artifacts that nothing needs are deleted before their time, and caches are forgotten.
+    /// At the low mark: artifacts that nothing needs are deleted before their time, and caches are
+    /// forgotten.
     Low,
     /// At the high mark: builds wait; rollouts and rollbacks go on.
     High,
@@ -48,7 +50,8 @@ impl Level {
     }
 }
 
-/// Time from one sweep of unnamed content to the next, given the bytes of the caches that were forgotten since and of those that are kept.
+/// Time from one sweep of unnamed content to the next, given the bytes of the caches that were
+/// forgotten since and of those that are kept.
 pub fn sweep_interval(level: Level, forgotten_bytes: u64, kept_bytes: u64) -> Millis {
     match level {
         Level::Normal if forgotten_bytes < FORGOTTEN_BYTES_MIN.max(kept_bytes) => SWEEP_EVERY,
@@ -77,12 +80,14 @@ pub struct Candidate {
     pub reach: Reach,
 }
 
-/// The servers that keep copies, as one of them sees it. Readers ask all servers, so no two need to see the same.
+/// The servers that keep copies, as one of them sees it. Readers ask all servers, so no two need to
+/// see the same.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement(Vec<Candidate>);
 
 impl Placement {
-    /// Takes the members that are not leaving. Learners keep copies only while there are too few voters.
+    /// Takes the members that are not leaving. Learners keep copies only while there are too few
+    /// voters.
     pub fn new(mut members: Vec<Candidate>) -> Self {
         if members.iter().filter(|member| member.is_voter).count() >= COPIES {
             members.retain(|member| member.is_voter);
@@ -94,7 +99,8 @@ impl Placement {
         self.0.iter().filter(|candidate| candidate.is_voter)
     }
 
-    /// Copies on voters that acknowledge an upload. Never more than consensus needs, so content is stored whenever state can change.
+    /// Copies on voters that acknowledge an upload. Never more than consensus needs, so content is
+    /// stored whenever state can change.
     pub fn quorum(&self) -> usize {
         self.voters().count().min(COPIES) / 2 + 1
     }
@@ -104,35 +110,53 @@ impl Placement {
         self.voters().filter(|voter| servers.contains(&voter.server)).count()
     }
 
-    /// The servers in the order in which they get a copy: those with space first, and among equals by rendezvous hashing.
+    /// The servers in the order in which they get a copy: those with space first, and among equals
+    /// by rendezvous hashing.
     pub fn ranked(&self, digest: Digest) -> Vec<Candidate> {
         let mut ranked = self.0.clone();
-        ranked.sort_by_cached_key(|one| (one.reach == Reach::Lost, !one.is_voter, one.level, Reverse(score(digest, one.server))));
+        ranked.sort_by_cached_key(|one| {
+            (one.reach == Reach::Lost, !one.is_voter, one.level, Reverse(score(digest, one.server)))
+        });
         ranked
     }
 
     /// Counts the copies that an object on `holders` lacks.
     pub fn missing(&self, holders: &BTreeSet<u64>) -> usize {
-        self.0.len().min(COPIES).saturating_sub(self.0.iter().filter(|one| holders.contains(&one.server)).count())
+        self.0
+            .len()
+            .min(COPIES)
+            .saturating_sub(self.0.iter().filter(|one| holders.contains(&one.server)).count())
     }
 
     /// The servers that should get the missing copies and can take them now.
     pub fn repairs(&self, digest: Digest, holders: &BTreeSet<u64>) -> Vec<u64> {
-        let next = self.ranked(digest).into_iter().filter(|one| !holders.contains(&one.server)).take(self.missing(holders));
-        next.filter(|one| one.reach == Reach::Answering && one.level < Level::High).map(|one| one.server).collect()
+        let next = self
+            .ranked(digest)
+            .into_iter()
+            .filter(|one| !holders.contains(&one.server))
+            .take(self.missing(holders));
+        next.filter(|one| one.reach == Reach::Answering && one.level < Level::High)
+            .map(|one| one.server)
+            .collect()
     }
 
-    /// Whether `server` may drop its copy. The hash alone decides, on which all agree: the three best holders never drop theirs.
+    /// Whether `server` may drop its copy. The hash alone decides, on which all agree: the three
+    /// best holders never drop theirs.
     pub fn is_surplus(&self, digest: Digest, holders: &BTreeSet<u64>, server: u64) -> bool {
-        let is_better =
-            |voter: &&Candidate| holders.contains(&voter.server) && score(digest, voter.server) > score(digest, server);
+        let is_better = |voter: &&Candidate| {
+            holders.contains(&voter.server) && score(digest, voter.server) > score(digest, server)
+        };
         self.voters().filter(is_better).count() >= COPIES
     }
 
-    /// The level of the emptiest quorum, so that one full disk stops no build. `None` while too few voters answer.
+    /// The level of the emptiest quorum, so that one full disk stops no build. `None` while too few
+    /// voters answer.
     pub fn level(&self) -> Option<Level> {
-        let mut levels: Vec<Level> =
-            self.voters().filter(|voter| voter.reach == Reach::Answering).map(|voter| voter.level).collect();
+        let mut levels: Vec<Level> = self
+            .voters()
+            .filter(|voter| voter.reach == Reach::Answering)
+            .map(|voter| voter.level)
+            .collect();
         levels.sort_unstable();
         levels.get(self.quorum() - 1).copied()
     }
@@ -163,7 +187,14 @@ mod tests {
         vec((prop::bool::weighted(0.8), levels, reaches), 1..8).prop_map(|members| {
             let numbered = members.into_iter().zip(0..);
             Placement::new(
-                numbered.map(|((is_voter, level, reach), server)| Candidate { server, is_voter, level, reach }).collect(),
+                numbered
+                    .map(|((is_voter, level, reach), server)| Candidate {
+                        server,
+                        is_voter,
+                        level,
+                        reach,
+                    })
+                    .collect(),
             )
         })
     }
@@ -202,16 +233,27 @@ mod tests {
 
     #[test]
     fn copies_go_to_voters_first_and_never_to_a_full_disk() {
-        let (digest, learner) = (Digest::of(b"a"), |server| Candidate { is_voter: false, ..voter(server) });
-        assert_eq!(Placement::new(vec![learner(0), voter(1), learner(2)]).ranked(digest)[0], voter(1));
+        let (digest, learner) =
+            (Digest::of(b"a"), |server| Candidate { is_voter: false, ..voter(server) });
+        assert_eq!(
+            Placement::new(vec![learner(0), voter(1), learner(2)]).ranked(digest)[0],
+            voter(1)
+        );
         let full = Candidate { level: Level::High, ..voter(2) };
-        assert_eq!(Placement::new(vec![voter(0), voter(1), full]).repairs(digest, &[0].into()), [1]);
+        assert_eq!(
+            Placement::new(vec![voter(0), voter(1), full]).repairs(digest, &[0].into()),
+            [1]
+        );
     }
 
     #[test]
     fn surplus_copy_is_the_one_that_would_be_placed_last() {
-        let (digest, placement, holders) = (Digest::of(b"a"), voters(4), BTreeSet::from([0, 1, 2, 3]));
-        let surplus = placement.ranked(digest).into_iter().map(|one| placement.is_surplus(digest, &holders, one.server));
+        let (digest, placement, holders) =
+            (Digest::of(b"a"), voters(4), BTreeSet::from([0, 1, 2, 3]));
+        let surplus = placement
+            .ranked(digest)
+            .into_iter()
+            .map(|one| placement.is_surplus(digest, &holders, one.server));
         assert_eq!(Vec::from_iter(surplus), [false, false, false, true]);
     }
 
@@ -256,12 +298,17 @@ mod tests {
 
     #[test]
     fn forgotten_caches_and_a_water_mark_bring_the_sweep_forward() {
-        let minutes = |level, forgotten, kept| sweep_interval(level, forgotten, kept).as_duration().as_secs() / 60;
+        let minutes = |level, forgotten, kept| {
+            sweep_interval(level, forgotten, kept).as_duration().as_secs() / 60
+        };
         assert_eq!(minutes(Level::Normal, FORGOTTEN_BYTES_MIN - 1, 0), 24 * 60);
         assert_eq!(minutes(Level::Normal, FORGOTTEN_BYTES_MIN, FORGOTTEN_BYTES_MIN + 1), 24 * 60);
         assert_eq!(minutes(Level::Normal, FORGOTTEN_BYTES_MIN, 0), 60);
         for level in [Level::Low, Level::High] {
-            assert_eq!([0, 1].map(|forgotten| minutes(level, forgotten, FORGOTTEN_BYTES_MIN)), [60, 10]);
+            assert_eq!(
+                [0, 1].map(|forgotten| minutes(level, forgotten, FORGOTTEN_BYTES_MIN)),
+                [60, 10]
+            );
         }
     }
 }

@@ -47,7 +47,8 @@ pub struct Event {
 }
 
 impl Event {
-    /// The name of the pipeline that the event is about. None for some routine steps of builds and rollouts.
+    /// The name of the pipeline that the event is about. None for some routine steps of builds and
+    /// rollouts.
     pub fn pipeline(&self) -> Option<&str> {
         match &self.subject {
             Subject::Pipeline(name) => Some(name.as_str()),
@@ -59,31 +60,41 @@ impl Event {
         }
     }
 
-    /// Whether the audit lists it: what people did, changes of tokens, uses of secrets, denials, and lost events. Stores keep an index of these.
+    /// Whether the audit lists it: what people did, changes of tokens, uses of secrets, denials,
+    /// and lost events. Stores keep an index of these.
     pub fn is_audited(&self) -> bool {
         self.principal.role.is_person()
             || matches!(self.subject, Subject::Token(_) | Subject::Secret(_))
-            || matches!(self.kind, EventKind::AccessDenied | EventKind::ServerJoined | EventKind::ClusterEventsLost)
+            || matches!(
+                self.kind,
+                EventKind::AccessDenied | EventKind::ServerJoined | EventKind::ClusterEventsLost
+            )
     }
 
-    /// The chain's hash over everything up to and including this event: SHA-256 of its MessagePack, which holds the hash before.
+    /// The chain's hash over everything up to and including this event: SHA-256 of its MessagePack,
+    /// which holds the hash before.
     pub fn chain_hash(&self) -> Digest {
         let mut bytes = Vec::with_capacity(ENCODED_BYTES_USUAL);
-        // A struct of plain fields always serializes; the digest of a part would show as a broken chain.
+        // A struct of plain fields always serializes; the digest of a part would show as a broken
+        // chain.
         rmp_serde::encode::write_named(&mut bytes, self).ok();
         Digest::of(&bytes)
     }
 }
 
-/// Follows the chain from the hash `previous` through `events`, and returns the hash after the last.
+/// Follows the chain from the hash `previous` through `events`, and returns the hash after the
+/// last.
 ///
 /// # Errors
 /// The first event that does not follow: the one before it was changed or removed.
 pub fn follow_chain(previous: Digest, events: &[Event]) -> Result<Digest, EventSeq> {
-    events.iter().try_fold(previous, |head, event| if event.previous == head { Ok(event.chain_hash()) } else { Err(event.seq) })
+    events.iter().try_fold(previous, |head, event| {
+        if event.previous == head { Ok(event.chain_hash()) } else { Err(event.seq) }
+    })
 }
 
-/// Cuts `text` to at most `bytes_max` bytes at a character's edge, with an ellipsis where something is missing.
+/// Cuts `text` to at most `bytes_max` bytes at a character's edge, with an ellipsis where something
+/// is missing.
 pub fn cut(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();
@@ -113,7 +124,8 @@ mod tests {
             (Role::Server, Subject::Cluster, EventKind::ServerJoined, true),
             (Role::System, Subject::Cluster, EventKind::ClusterEventsLost, true),
         ] {
-            let event = Event { principal: Principal::new(role, "ada"), subject, kind, ..event.clone() };
+            let event =
+                Event { principal: Principal::new(role, "ada"), subject, kind, ..event.clone() };
             assert_eq!(event.is_audited(), is_audited, "{event:?}");
         }
     }

@@ -1,4 +1,5 @@
-//! The stable names of event kinds and of the keys of their data. Knows nothing of who follows which.
+//! The stable names of event kinds and of the keys of their data. Knows nothing of who follows
+//! which.
 
 use std::{fmt, str::FromStr};
 
@@ -58,12 +59,13 @@ macro_rules! names {
 }
 
 names! {
-    /// Kind of an event, written as a noun and a verb in the past. Stable, since it is written into the log.
-    /// The comment of each kind is its meaning in docs/reference/events.md.
+    /// Kind of an event, written as a noun and a verb in the past. Stable, since it is written into
+    /// the log. The comment of each kind is its meaning in docs/reference/events.md.
     EventKind, "a kind of event, such as `rollout.paused`";
     /// A server became the leader.
     ClusterEpochBegun => "cluster.epoch-begun",
-    /// A restore or a recovery began a new generation of the cluster, which agents and gateways now follow.
+    /// A restore or a recovery began a new generation of the cluster, which agents and gateways now
+    /// follow.
     ClusterGenerationBegun => "cluster.generation-begun",
     /// An administrator exported the key that encrypts the cluster's secrets.
     ClusterSealKeyExported => "cluster.seal-key-exported",
@@ -121,7 +123,8 @@ names! {
     SecretRead => "secret.read",
     /// The targets of an environment were allowed to fetch a version of a secret for a release.
     SecretGranted => "secret.granted",
-    /// A server refused a request because of its token; `count` says how many requests the event stands for.
+    /// A server refused a request because of its token; `count` says how many requests the event
+    /// stands for.
     AccessDenied => "access.denied",
     /// The leader keeps failing to work on the subject; see the leader's log.
     ActorFailed => "actor.failed",
@@ -229,7 +232,8 @@ names! {
     EnvironmentFrozen => "environment.frozen",
     /// A person ended the freeze of an environment.
     EnvironmentUnfrozen => "environment.unfrozen",
-    /// A release was rolled back, and cannot be deployed to that environment until a person clears it.
+    /// A release was rolled back, and cannot be deployed to that environment until a person clears
+    /// it.
     EnvironmentReleaseQuarantined => "environment.release-quarantined",
     /// A person allowed a quarantined release to be deployed again.
     EnvironmentQuarantineCleared => "environment.quarantine-cleared",
@@ -277,7 +281,8 @@ names! {
     TaskFailed => "task.failed",
     /// A task ended because it was canceled.
     TaskCanceled => "task.canceled",
-    /// The result of a task is unknown; find out what it did, and record that with `swell task resolve`.
+    /// The result of a task is unknown; find out what it did, and record that with
+    /// `swell task resolve`.
     TaskUnknown => "task.unknown",
     /// A person recorded the result of a task whose result was unknown.
     TaskResolved => "task.resolved",
@@ -303,7 +308,8 @@ names! {
     FleetPresenceChanged => "fleet.presence-changed",
     /// Targets were declared lost, or lost targets connected again.
     FleetLostTargetsChanged => "fleet.lost-targets-changed",
-    /// Many instances failed, restarted or recovered at once; this event counts those without an event of their own.
+    /// Many instances failed, restarted or recovered at once; this event counts those without an
+    /// event of their own.
     FleetInstancesChanged => "fleet.instances-changed",
     /// A service on a target crashed, fails its probes or does not start.
     InstanceFailed => "instance.failed",
@@ -339,7 +345,8 @@ names! {
     RolloutGateJudged => "rollout.gate-judged",
     /// The new release's share of the traffic changed.
     RolloutTrafficShifted => "rollout.traffic-shifted",
-    /// Targets get the current version of a secret, because the version of their release was revoked.
+    /// Targets get the current version of a secret, because the version of their release was
+    /// revoked.
     RolloutSecretReplaced => "rollout.secret-replaced",
     /// A person or a gate paused a rollout.
     RolloutPaused => "rollout.paused",
@@ -440,7 +447,8 @@ names! {
 }
 
 impl EventKind {
-    /// Whether the event is a step of work that other events sum up, or housekeeping. A list of changes leaves these out.
+    /// Whether the event is a step of work that other events sum up, or housekeeping. A list of
+    /// changes leaves these out.
     pub const fn is_routine(self) -> bool {
         use EventKind::*;
         matches!(
@@ -491,7 +499,8 @@ impl EventKind {
         )
     }
 
-    /// The event of a build that enters `state` from another one. A new build has [`EventKind::BuildQueued`].
+    /// The event of a build that enters `state` from another one. A new build has
+    /// [`EventKind::BuildQueued`].
     pub const fn of_build_state(state: BuildState) -> Self {
         match state {
             BuildState::Queued => Self::BuildRequeued,
@@ -539,14 +548,16 @@ impl EventKind {
     /// Whether a build changes its state with the event, whose `from` and `to` name the states.
     #[cfg(test)]
     pub(crate) fn is_build_transition(self) -> bool {
-        self == Self::BuildQueued || BuildState::ALL.iter().any(|state| Self::of_build_state(*state) == self)
+        self == Self::BuildQueued
+            || BuildState::ALL.iter().any(|state| Self::of_build_state(*state) == self)
     }
 
     /// Whether a rollout changes its state with the event, whose `from` and `to` name the states.
     #[cfg(test)]
     #[cfg(feature = "simulation")]
     pub(crate) fn is_rollout_transition(self) -> bool {
-        self != Self::RolloutBlocked && RolloutState::ALL.iter().any(|state| Self::of_rollout_state(*state) == self)
+        self != Self::RolloutBlocked
+            && RolloutState::ALL.iter().any(|state| Self::of_rollout_state(*state) == self)
     }
 }
 
@@ -559,7 +570,9 @@ mod tests {
     fn event_kinds_follow_one_grammar_and_are_read_back_from_their_names() {
         for kind in EventKind::ALL {
             let (noun, verb) = kind.as_str().split_once('.').unwrap();
-            let is_word = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+            let is_word = |text: &str| {
+                !text.is_empty() && text.chars().all(|c| c.is_ascii_lowercase() || c == '-')
+            };
             assert!(is_word(noun) && !noun.contains('-') && is_word(verb), "{kind}");
             assert_eq!(kind.as_str().parse(), Ok(*kind));
             assert_eq!(serde_json::to_string(kind).unwrap(), format!("\"{kind}\""));
@@ -570,7 +583,10 @@ mod tests {
     #[test]
     fn data_keys_are_read_back_from_their_names() {
         for key in DataKey::ALL {
-            assert_eq!(rmp_serde::from_slice::<DataKey>(&rmp_serde::to_vec(key).unwrap()).unwrap(), *key);
+            assert_eq!(
+                rmp_serde::from_slice::<DataKey>(&rmp_serde::to_vec(key).unwrap()).unwrap(),
+                *key
+            );
         }
     }
 }

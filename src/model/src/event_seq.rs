@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::IdError;
 
-/// Sequence number of an event: the index of the Raft log entry that appended it, and its position within that entry. Written `120.3`.
+/// Sequence number of an event: the index of the Raft log entry that appended it, and its position
+/// within that entry. Written `120.3`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct EventSeq {
     /// The Raft log index.
@@ -25,10 +26,13 @@ impl FromStr for EventSeq {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let parsed = text
-            .split_once('.')
-            .and_then(|(index, ordinal)| Some(Self { index: index.parse().ok()?, ordinal: ordinal.parse().ok()? }));
-        parsed.ok_or_else(|| IdError { text: text.to_owned(), expected: "an event's sequence number, such as `120.3`" })
+        let parsed = text.split_once('.').and_then(|(index, ordinal)| {
+            Some(Self { index: index.parse().ok()?, ordinal: ordinal.parse().ok()? })
+        });
+        parsed.ok_or_else(|| IdError {
+            text: text.to_owned(),
+            expected: "an event's sequence number, such as `120.3`",
+        })
     }
 }
 

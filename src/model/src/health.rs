@@ -1,5 +1,6 @@
-//! How a deployment is now, by the last reports of its targets and the presence of their agents. Reads a record for each 1,024 targets.
-//! Knows nothing of verdicts: a rollout that passed every gate says nothing about the present.
+//! How a deployment is now, by the last reports of its targets and the presence of their agents.
+//! Reads a record for each 1,024 targets. Knows nothing of verdicts: a rollout that passed every
+//! gate says nothing about the present.
 
 use std::collections::BTreeMap;
 
@@ -51,12 +52,18 @@ impl TargetHealth {
         let (mut only, mut connected) = (TargetChunk::default(), TargetChunk::default());
         only.insert(target);
         connected.set(target, is_connected);
-        let found = Self::split(observed, only, connected).into_iter().find(|(_, targets)| !targets.is_empty());
+        let found = Self::split(observed, only, connected)
+            .into_iter()
+            .find(|(_, targets)| !targets.is_empty());
         found.map_or(Self::Unreachable, |(health, _)| health)
     }
 
     /// Gives each of `targets` exactly one health.
-    pub(crate) fn split(observed: &ObservedTargets, targets: TargetChunk, connected: TargetChunk) -> [(Self, TargetChunk); 4] {
+    pub(crate) fn split(
+        observed: &ObservedTargets,
+        targets: TargetChunk,
+        connected: TargetChunk,
+    ) -> [(Self, TargetChunk); 4] {
         let reachable = targets & connected;
         let sound = reachable - observed.failing;
         [
@@ -104,17 +111,20 @@ impl HealthState {
     }
 }
 
-/// The command that records that `deployment` has begun or ceased to fail its users, by the requests of its last minute. None if state
-/// says so already.
+/// The command that records that `deployment` has begun or ceased to fail its users, by the
+/// requests of its last minute. None if state says so already.
 pub fn failing_change(deployment: &Deployment, recent: &RecentTotals) -> Option<EnvironmentAction> {
-    let (figures, was_failing) = (recent.of_serving_releases(deployment).figures(), deployment.failing.is_some());
+    let (figures, was_failing) =
+        (recent.of_serving_releases(deployment).figures(), deployment.failing.is_some());
     let is_failing = deployment.is_in_use()
-        // No requests are no sign of recovery: gateways may be silent, or have no instance to send them to.
+        // No requests are no sign of recovery: gateways may be silent, or have no instance to send
+        // them to.
         && if figures.requests == 0 { was_failing } else { swell_analysis::is_failing(figures, was_failing) };
     (is_failing != was_failing).then(|| EnvironmentAction::RecordFailingRequests {
         name: deployment.environment.clone(),
         pipeline: deployment.pipeline.clone(),
-        failing: is_failing.then_some(FailingRequests { requests: figures.requests, errors: figures.errors }),
+        failing: is_failing
+            .then_some(FailingRequests { requests: figures.requests, errors: figures.errors }),
     })
 }
 
@@ -130,7 +140,8 @@ pub struct ReleaseHealth {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DeploymentHealth {
     targets: BTreeMap<TargetHealth, RoaringBitmap>,
-    /// Reachable targets on which every service answers, if only with the release before one that fails.
+    /// Reachable targets on which every service answers, if only with the release before one that
+    /// fails.
     pub serving: u64,
     /// Restarts of the present instances after their processes ended.
     pub restarts: u64,
@@ -144,11 +155,18 @@ impl DeploymentHealth {
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment, connected: &RoaringBitmap) -> Result<Self, TablesError> {
+    pub fn of<T: ReadTables>(
+        tables: &T,
+        deployment: &Deployment,
+        connected: &RoaringBitmap,
+    ) -> Result<Self, TablesError> {
         let rollout = deployment.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten();
-        let assigned = assigned_sets(deployment, rollout.as_ref(), &members(tables, &deployment.environment)?);
-        let expected = assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
-        let (mut health, away) = (Self { failing: deployment.failing, ..Self::default() }, &expected - connected);
+        let assigned =
+            assigned_sets(deployment, rollout.as_ref(), &members(tables, &deployment.environment)?);
+        let expected =
+            assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
+        let (mut health, away) =
+            (Self { failing: deployment.failing, ..Self::default() }, &expected - connected);
         for (chunk, targets) in chunks_of(&expected) {
             let observed = ObservedTargets::load(tables, chunk, &deployment.pipeline)?;
             health.add(&observed, targets, targets - TargetChunk::of(&away, chunk));
@@ -187,14 +205,16 @@ impl DeploymentHealth {
         self.targets.values().map(RoaringBitmap::len).sum()
     }
 
-    /// Whether the release itself looks broken: a service crashes or fails its users. A target that is only unreachable says nothing of it.
+    /// Whether the release itself looks broken: a service crashes or fails its users. A target that
+    /// is only unreachable says nothing of it.
     pub fn blames_release(&self) -> bool {
         self.count(TargetHealth::Unhealthy) > 0 || self.failing.is_some()
     }
 
     /// Sums the targets up in a word.
     pub fn state(&self) -> HealthState {
-        let (unhealthy, unreachable) = (self.count(TargetHealth::Unhealthy), self.count(TargetHealth::Unreachable));
+        let (unhealthy, unreachable) =
+            (self.count(TargetHealth::Unhealthy), self.count(TargetHealth::Unreachable));
         match self.total() {
             0 => HealthState::Stopped,
             total if unreachable == total => HealthState::Unknown,

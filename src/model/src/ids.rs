@@ -7,8 +7,11 @@ use smol_str::SmolStr;
 
 use crate::digest::Digest;
 
-/// The number of a leadership: the Raft term in which the leader committed `BeginEpoch`. Never runs backwards.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+/// The number of a leadership: the Raft term in which the leader committed `BeginEpoch`. Never runs
+/// backwards.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
 
@@ -114,7 +117,11 @@ macro_rules! serde_as_text_or_parts {
     ($name:ident, $parts:ty, $to:expr, $from:expr) => {
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                if serializer.is_human_readable() { serializer.collect_str(self) } else { ($to)(self).serialize(serializer) }
+                if serializer.is_human_readable() {
+                    serializer.collect_str(self)
+                } else {
+                    ($to)(self).serialize(serializer)
+                }
             }
         }
 
@@ -163,7 +170,8 @@ numbers! {
     TaskId, "j", "the id of a task's run, such as `j5`";
 }
 
-/// Id of a token: the first 48 bits of its secret's hash, which need not be kept secret. Written `t3f9a0c51d27e`.
+/// Id of a token: the first 48 bits of its secret's hash, which need not be kept secret. Written
+/// `t3f9a0c51d27e`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenId(pub u64);
 
@@ -181,7 +189,9 @@ impl TokenId {
     /// The id in a serial number as openssl prints it, with or without colons.
     pub fn of_serial(text: &str) -> Option<Self> {
         let digits = text.replace(':', "");
-        format!("t{}", digits.strip_prefix("01").filter(|rest| rest.len() == 28)?.get(..12)?).parse().ok()
+        format!("t{}", digits.strip_prefix("01").filter(|rest| rest.len() == 28)?.get(..12)?)
+            .parse()
+            .ok()
     }
 }
 
@@ -189,9 +199,14 @@ impl FromStr for TokenId {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let digits = text.strip_prefix('t').filter(|digits| digits.len() == 12 && digits.bytes().all(|b| b.is_ascii_hexdigit()));
+        let digits = text
+            .strip_prefix('t')
+            .filter(|digits| digits.len() == 12 && digits.bytes().all(|b| b.is_ascii_hexdigit()));
         let number = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
-        number.map(Self).ok_or_else(|| IdError { text: text.to_owned(), expected: "a token's id, such as `t3f9a0c51d27e`" })
+        number.map(Self).ok_or_else(|| IdError {
+            text: text.to_owned(),
+            expected: "a token's id, such as `t3f9a0c51d27e`",
+        })
     }
 }
 
@@ -214,9 +229,13 @@ impl FromStr for ReleaseId {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let error = || IdError { text: text.to_owned(), expected: "a release's id, such as `shop@12`" };
+        let error =
+            || IdError { text: text.to_owned(), expected: "a release's id, such as `shop@12`" };
         let (pipeline, number) = text.rsplit_once('@').ok_or_else(error)?;
-        Ok(Self { pipeline: pipeline.parse().map_err(|_| error())?, number: number.parse().map_err(|_| error())? })
+        Ok(Self {
+            pipeline: pipeline.parse().map_err(|_| error())?,
+            number: number.parse().map_err(|_| error())?,
+        })
     }
 }
 
@@ -226,13 +245,12 @@ impl fmt::Display for ReleaseId {
     }
 }
 
-serde_as_text_or_parts!(ReleaseId, (PipelineName, u64), |id: &ReleaseId| (id.pipeline.clone(), id.number), |(
-    pipeline,
-    number,
-)| ReleaseId {
-    pipeline,
-    number
-});
+serde_as_text_or_parts!(
+    ReleaseId,
+    (PipelineName, u64),
+    |id: &ReleaseId| (id.pipeline.clone(), id.number),
+    |(pipeline, number)| ReleaseId { pipeline, number }
+);
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -255,7 +273,10 @@ mod tests {
     fn ids_are_text_for_people_and_numbers_in_state() {
         let release: ReleaseId = "shop@12".parse().unwrap();
         assert_eq!(serde_json::to_string(&release).unwrap(), r#""shop@12""#);
-        assert_eq!(rmp_serde::from_slice::<ReleaseId>(&rmp_serde::to_vec(&release).unwrap()).unwrap(), release);
+        assert_eq!(
+            rmp_serde::from_slice::<ReleaseId>(&rmp_serde::to_vec(&release).unwrap()).unwrap(),
+            release
+        );
         assert_eq!("b42".parse(), Ok(BuildId(42)));
         assert_eq!(rmp_serde::to_vec(&BuildId(42)).unwrap(), vec![42]);
         assert_eq!(TokenId(42).to_string().parse(), Ok(TokenId(42)));

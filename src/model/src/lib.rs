@@ -1,8 +1,11 @@
-//! Entities, commands, events and the rules of Groundswell. Pure: no I/O, no clock, no randomness; time and ids arrive inside commands.
+//! Entities, commands, events and the rules of Groundswell. Pure: no I/O, no clock, no randomness;
+//! time and ids arrive inside commands.
 //!
 //! One folder an entity, each with its state, its part of `apply` and the decisions about it:
-//! - `build`, `rollout`, `fleet`, `image`, `pipeline`, `release`, `repository`, `routing`, `secret`, `server`, `token`, `identity`
-//! - `task`: commands of a release that run once; `protection`: what an environment demands; `flag`: feature flags
+//! - `build`, `rollout`, `fleet`, `image`, `pipeline`, `release`, `repository`, `routing`,
+//!   `secret`, `server`, `token`, `identity`
+//! - `task`: commands of a release that run once; `protection`: what an environment demands;
+//!   `flag`: feature flags
 //! - `trigger`: forges, their deliveries, and pipelines that follow a repository elsewhere
 //! - `health`: how a deployment is now, by the last reports of its targets
 //! - `attention`: the deployments and builds that a person should look at
@@ -11,7 +14,8 @@
 //!
 //! What all of them share:
 //! - `ids`, `units`, `digest`, `principal`: values
-//! - `command`, `apply`, `rejection`, `event`, `change`, `tables`: how state changes, and access to it
+//! - `command`, `apply`, `rejection`, `event`, `change`, `tables`: how state changes, and access to
+//!   it
 //! - `check`: safety checks that the simulation removes
 //! - `lifecycle`: the dependents of what is changed, renamed or removed, and the cleanup after it
 //! - `archive`: records that leave state some time after their end

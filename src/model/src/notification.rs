@@ -1,5 +1,5 @@
-//! Notifications: the events that people are alerted to, how many of them become one message, and how far each receiver has got. Knows
-//! nothing of addresses, secrets and how a message travels.
+//! Notifications: the events that people are alerted to, how many of them become one message, and
+//! how far each receiver has got. Knows nothing of addresses, secrets and how a message travels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,8 @@ use crate::{
 /// The most events that a notification shows; it counts the others.
 const EVENTS_SHOWN_MAX: usize = 20;
 
-/// A notification is not retried for longer. Well below the time for which the event log keeps what waits behind it.
+/// A notification is not retried for longer. Well below the time for which the event log keeps what
+/// waits behind it.
 const RETRIED_FOR: Millis = Millis(12 * 3_600_000);
 
 /// Kind of occurrence that a receiver can ask for.
@@ -36,8 +37,9 @@ pub enum Topic {
     /// A deployment fails too many of its users' requests, although its probes may pass.
     FailingRequests,
     LostTarget,
-    /// A server stepped aside for a full disk, or has other events than the rest; events are lost; the content store passed a water mark;
-    /// an order for a certificate failed; or an actor of the leader keeps failing.
+    /// A server stepped aside for a full disk, or has other events than the rest; events are lost;
+    /// the content store passed a water mark; an order for a certificate failed; or an actor of the
+    /// leader keeps failing.
     FailedServer,
     /// A rollout or a task waits for a person: for an approval, or for a decision.
     Approval,
@@ -66,10 +68,16 @@ impl Topic {
         let says = |key, wanted: &str| event.data.get(&key).is_some_and(|value| value == wanted);
         let counts = |key| event.data.get(&key).is_some_and(|count| count != "0");
         match event.kind {
-            EventKind::BuildFailed | EventKind::BuildTimedOut | EventKind::BuildExhausted => &[Self::FailedBuild],
+            EventKind::BuildFailed | EventKind::BuildTimedOut | EventKind::BuildExhausted => {
+                &[Self::FailedBuild]
+            }
             EventKind::RolloutRollbackStarted | EventKind::RolloutFailed => &[Self::Rollback],
-            EventKind::RolloutCreated if says(DataKey::Purpose, Purpose::Rollback.name()) => &[Self::Rollback],
-            EventKind::FleetInstancesChanged if counts(DataKey::Restarts) && counts(DataKey::Failed) => {
+            EventKind::RolloutCreated if says(DataKey::Purpose, Purpose::Rollback.name()) => {
+                &[Self::Rollback]
+            }
+            EventKind::FleetInstancesChanged
+                if counts(DataKey::Restarts) && counts(DataKey::Failed) =>
+            {
                 &[Self::Restart, Self::FailedInstance]
             }
             EventKind::InstanceRestarted => &[Self::Restart],
@@ -83,12 +91,18 @@ impl Topic {
             | EventKind::CertificateOrderFailed
             | EventKind::ClusterContentLevelChanged => &[Self::FailedServer],
             // Any developer can make the schedule of a pipeline fail.
-            EventKind::ActorFailed if !matches!(event.subject, Subject::Pipeline(_)) => &[Self::FailedServer],
+            EventKind::ActorFailed if !matches!(event.subject, Subject::Pipeline(_)) => {
+                &[Self::FailedServer]
+            }
             EventKind::RolloutPaused if !says(DataKey::Reason, "requested") => &[Self::Approval],
             EventKind::RolloutApprovalRequested => &[Self::Approval],
-            EventKind::TaskUnknown if event.data.contains_key(&DataKey::Rollout) => &[Self::Approval],
+            EventKind::TaskUnknown if event.data.contains_key(&DataKey::Rollout) => {
+                &[Self::Approval]
+            }
             // Whoever runs a command by hand sees its end.
-            EventKind::TaskFailed | EventKind::TaskUnknown if !says(DataKey::Task, "run") => &[Self::FailedTask],
+            EventKind::TaskFailed | EventKind::TaskUnknown if !says(DataKey::Task, "run") => {
+                &[Self::FailedTask]
+            }
             EventKind::RolloutDeployed => &[Self::Deploy],
             EventKind::EnvironmentRequestsFailing => &[Self::FailingRequests],
             _ => &[],
@@ -102,7 +116,8 @@ pub struct NotificationCursor {
     pub receiver: ReceiverName,
     /// Everything up to here was delivered, given up, or is of no interest.
     pub delivered: EventSeq,
-    /// The end of the batch that is being delivered. Recorded before it is sent, so that another leader sends the same messages.
+    /// The end of the batch that is being delivered. Recorded before it is sent, so that another
+    /// leader sends the same messages.
     pub batch_end: EventSeq,
 }
 
@@ -118,7 +133,8 @@ impl Record for NotificationCursor {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notification {
     pub topic: Topic,
-    /// Digest of its topic and of the chain's hash at its last event: the same for each retry, and another one in a cluster that was restored.
+    /// Digest of its topic and of the chain's hash at its last event: the same for each retry, and
+    /// another one in a cluster that was restored.
     pub id: Digest,
     /// Time of its last event.
     pub at: Timestamp,
@@ -142,8 +158,15 @@ pub type NotificationBatch = BTreeMap<Topic, Notification>;
 pub fn coalesce(batch: &mut NotificationBatch, topics: &BTreeSet<Topic>, event: &Event) {
     for &topic in Topic::of(event).iter().filter(|topic| topics.contains(topic)) {
         // Receivers drop an id that they have seen, and one event may be the last of two messages.
-        let (id, at) = (Digest::of(format!("{} {}", json!(topic), event.chain_hash()).as_bytes()), event.at);
-        let notification = batch.entry(topic).or_insert(Notification { topic, id, at, count: 0, events: Vec::new() });
+        let (id, at) =
+            (Digest::of(format!("{} {}", json!(topic), event.chain_hash()).as_bytes()), event.at);
+        let notification = batch.entry(topic).or_insert(Notification {
+            topic,
+            id,
+            at,
+            count: 0,
+            events: Vec::new(),
+        });
         (notification.id, notification.at) = (id, at);
         notification.count += 1;
         if notification.events.len() < EVENTS_SHOWN_MAX {
@@ -164,7 +187,13 @@ mod tests {
     };
 
     fn topics(world: &World) -> Vec<Topic> {
-        world.applied.iter().flat_map(|applied| &applied.events).flat_map(Topic::of).copied().collect()
+        world
+            .applied
+            .iter()
+            .flat_map(|applied| &applied.events)
+            .flat_map(Topic::of)
+            .copied()
+            .collect()
     }
 
     #[test]
@@ -200,14 +229,21 @@ mod tests {
         world.connect(1, &(1..4).collect());
         world.ok(FleetAction::DeclareLost { targets: [0].into() });
         world.connect(1, &(0..4).collect());
-        assert_eq!(topics(&world), [Topic::Deploy, Topic::Deploy, Topic::Rollback, Topic::LostTarget]);
+        assert_eq!(
+            topics(&world),
+            [Topic::Deploy, Topic::Deploy, Topic::Rollback, Topic::LostTarget]
+        );
     }
 
     #[test]
     fn restarts_notify_one_by_one_and_in_a_summary() {
         let event = World::with_fleet(1, FILE).0.ok(request(1)).events.remove(0);
         let topic = |kind, restarts: &str| {
-            Topic::of(&Event { kind, data: [(DataKey::Restarts, restarts.to_owned())].into(), ..event.clone() })
+            Topic::of(&Event {
+                kind,
+                data: [(DataKey::Restarts, restarts.to_owned())].into(),
+                ..event.clone()
+            })
         };
         assert_eq!(topic(EventKind::InstanceRestarted, "1"), [Topic::Restart]);
         assert_eq!(topic(EventKind::FleetInstancesChanged, "500"), [Topic::Restart]);
@@ -240,8 +276,16 @@ mod tests {
     #[test]
     fn summary_of_restarts_and_failures_reaches_those_who_ask_for_either() {
         let data = [(DataKey::Restarts, "1".to_owned()), (DataKey::Failed, "80".to_owned())].into();
-        let event = Event { kind: EventKind::FleetInstancesChanged, data, ..World::new().applied.remove(0).events.remove(0) };
-        for asked in [vec![Topic::Restart], vec![Topic::FailedInstance], vec![Topic::Restart, Topic::FailedInstance]] {
+        let event = Event {
+            kind: EventKind::FleetInstancesChanged,
+            data,
+            ..World::new().applied.remove(0).events.remove(0)
+        };
+        for asked in [
+            vec![Topic::Restart],
+            vec![Topic::FailedInstance],
+            vec![Topic::Restart, Topic::FailedInstance],
+        ] {
             let mut batch = NotificationBatch::new();
             coalesce(&mut batch, &asked.iter().copied().collect(), &event);
             assert_eq!(BTreeSet::from_iter(batch.values().map(|sent| sent.id)).len(), asked.len());
@@ -252,12 +296,19 @@ mod tests {
     #[test]
     fn each_receiver_has_its_own_cursor() {
         let mut world = World::new();
-        let cursor = |receiver, seq| NotificationCursor { receiver: name(receiver), delivered: name(seq), batch_end: name(seq) };
+        let cursor = |receiver, seq| NotificationCursor {
+            receiver: name(receiver),
+            delivered: name(seq),
+            batch_end: name(seq),
+        };
         let cursors = [cursor("chat", "7.0"), cursor("pager", "9.1")];
         for cursor in cursors.clone() {
             world.ok(ClusterAction::RecordNotified { cursor });
         }
-        assert_eq!(["chat", "pager"].map(|receiver| world.get::<NotificationCursor>(key(receiver))), cursors);
+        assert_eq!(
+            ["chat", "pager"].map(|receiver| world.get::<NotificationCursor>(key(receiver))),
+            cursors
+        );
     }
 
     #[test]
@@ -268,7 +319,10 @@ mod tests {
         }
         assert_eq!(topics(&world), [Topic::FailedServer]);
         let subject = Subject::Pipeline("shop".parse().unwrap());
-        world.ok(ClusterAction::RecordActorFailure { subject, why: Some("its branch is gone".into()) });
+        world.ok(ClusterAction::RecordActorFailure {
+            subject,
+            why: Some("its branch is gone".into()),
+        });
         assert_eq!(topics(&world), [Topic::FailedServer]);
     }
 
@@ -276,12 +330,19 @@ mod tests {
     fn storm_is_one_bounded_notification_that_expires() {
         let event = World::with_fleet(1, FILE).0.ok(request(1)).events.remove(0);
         let mut batch = NotificationBatch::new();
-        for kind in [EventKind::BuildFailed, EventKind::BuildQueued, EventKind::RolloutFailed].repeat(1000) {
+        for kind in
+            [EventKind::BuildFailed, EventKind::BuildQueued, EventKind::RolloutFailed].repeat(1000)
+        {
             coalesce(&mut batch, &[Topic::FailedBuild].into(), &Event { kind, ..event.clone() });
         }
         let notification = &batch[&Topic::FailedBuild];
-        assert_eq!((batch.len(), notification.count, notification.events.len()), (1, 1000, EVENTS_SHOWN_MAX));
+        assert_eq!(
+            (batch.len(), notification.count, notification.events.len()),
+            (1, 1000, EVENTS_SHOWN_MAX)
+        );
         let last_try = event.at.plus(Millis::from_secs(12 * 3600));
-        assert!(!notification.is_expired(last_try) && notification.is_expired(last_try.plus(Millis(1))));
+        assert!(
+            !notification.is_expired(last_try) && notification.is_expired(last_try.plus(Millis(1)))
+        );
     }
 }

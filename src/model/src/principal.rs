@@ -8,7 +8,9 @@ use utoipa::ToSchema;
 use crate::ids::TokenId;
 
 /// Role of a principal, which decides what it may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// May do everything that people do.
@@ -31,7 +33,8 @@ pub enum Role {
 
 impl Role {
     /// The roles that a token may have.
-    pub const WITH_TOKEN: [Role; 6] = [Role::Admin, Role::Developer, Role::Viewer, Role::Agent, Role::Gateway, Role::Runner];
+    pub const WITH_TOKEN: [Role; 6] =
+        [Role::Admin, Role::Developer, Role::Viewer, Role::Agent, Role::Gateway, Role::Runner];
 
     /// The roles of machines, which join.
     pub const JOINING: [Role; 4] = [Role::Server, Role::Agent, Role::Gateway, Role::Runner];
@@ -55,7 +58,8 @@ impl Role {
         matches!(self, Role::Admin | Role::Developer | Role::Viewer)
     }
 
-    /// Whether this role may do what `needed` may. The roles of people include lower ones; those of machines do not.
+    /// Whether this role may do what `needed` may. The roles of people include lower ones; those of
+    /// machines do not.
     pub fn allows(self, needed: Role) -> bool {
         match self {
             Role::System => true,
@@ -77,7 +81,11 @@ impl FromStr for Role {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let known = Self::WITH_TOKEN.into_iter().find(|role| role.name() == text);
-        known.ok_or_else(|| format!("`{text}` is not a role: write admin, developer, viewer, agent, gateway or runner"))
+        known.ok_or_else(|| {
+            format!(
+                "`{text}` is not a role: write admin, developer, viewer, agent, gateway or runner"
+            )
+        })
     }
 }
 
@@ -86,7 +94,8 @@ const USER_BYTES_MAX: usize = 64;
 
 /// Whether `name` can be a person's: up to 64 of `A-Z a-z 0-9 . _ @ + -`.
 pub(crate) fn is_user(name: &str) -> bool {
-    let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'@' | b'+' | b'-');
+    let allowed =
+        |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'@' | b'+' | b'-');
     (1..=USER_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed)
 }
 
@@ -96,7 +105,8 @@ pub struct Principal {
     pub role: Role,
     /// Name of the person, target or actor.
     pub name: String,
-    /// Set by the server that received its request. Commands and events have it; records of state do not.
+    /// Set by the server that received its request. Commands and events have it; records of state
+    /// do not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Box<Origin>>,
 }
@@ -147,7 +157,9 @@ mod tests {
 
     #[test]
     fn roles_of_people_include_lower_ones_and_those_of_machines_only_themselves() {
-        let allowed = |role: Role| Role::WITH_TOKEN.into_iter().filter(|needed| role.allows(*needed)).collect::<Vec<_>>();
+        let allowed = |role: Role| {
+            Role::WITH_TOKEN.into_iter().filter(|needed| role.allows(*needed)).collect::<Vec<_>>()
+        };
         assert_eq!(allowed(Role::Admin), [Role::Admin, Role::Developer, Role::Viewer]);
         assert_eq!(allowed(Role::System), Role::WITH_TOKEN);
         assert_eq!(allowed(Role::Developer), [Role::Developer, Role::Viewer]);

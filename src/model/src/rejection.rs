@@ -1,4 +1,5 @@
-//! Reasons for which a command is rejected: typed, each with a stable code, a message and the way out.
+//! Reasons for which a command is rejected: typed, each with a stable code, a message and the way
+//! out.
 
 mod refused_step;
 
@@ -11,7 +12,10 @@ use crate::{
     clock::CLOCK_CONFIRM_AFTER,
     event::Subject,
     identity::IdentityRejection,
-    ids::{EnvironmentName, Epoch, PipelineName, PortName, ReleaseId, RepositoryName, RolloutId, ServiceName, TargetName},
+    ids::{
+        EnvironmentName, Epoch, PipelineName, PortName, ReleaseId, RepositoryName, RolloutId,
+        ServiceName, TargetName,
+    },
     lifecycle::Blocker,
     protection::ProtectionRejection,
     secret::SecretRejection,
@@ -70,7 +74,8 @@ impl From<ProtectionRejection> for RuleError {
 }
 
 impl From<TablesError> for RuleError {
-    /// A failure that every server has alike becomes a rejection. Otherwise each of them would stop at the same log entry, at every start.
+    /// A failure that every server has alike becomes a rejection. Otherwise each of them would stop
+    /// at the same log entry, at every start.
     fn from(error: TablesError) -> Self {
         match error {
             TablesError::TooMany { table } => {
@@ -98,8 +103,11 @@ pub enum AvailabilityViolation {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Need {
-    /// A release of the artifact that an environment runs or can roll back to, or that is one of the newest of its pipeline.
-    #[error("a release that an environment runs or can roll back to, or that is among the newest of its pipeline")]
+    /// A release of the artifact that an environment runs or can roll back to, or that is one of
+    /// the newest of its pipeline.
+    #[error(
+        "a release that an environment runs or can roll back to, or that is among the newest of its pipeline"
+    )]
     Release,
     /// The retention of a pipeline that built the artifact.
     #[error("the retention of a pipeline that built it")]
@@ -116,8 +124,9 @@ pub enum Rejection {
     /// The name is taken.
     #[error("{0} exists already")]
     Exists(Subject),
-    /// A value that a person or program wrote cannot be as it is. `why` is text, since it says where in the value the mistake is, as a
-    /// parser does. What depends on state has a variant of its own.
+    /// A value that a person or program wrote cannot be as it is. `why` is text, since it says
+    /// where in the value the mistake is, as a parser does. What depends on state has a variant of
+    /// its own.
     #[error("{what}: {why}")]
     Invalid { what: String, why: String },
     /// The subject is in a state in which this is not possible.
@@ -168,7 +177,8 @@ pub enum Rejection {
     /// Another restart has not ended.
     #[error("{pipeline} is restarting in {environment} already")]
     Restarting { environment: Subject, pipeline: Subject },
-    /// The environment runs or moves to a newer release, which an automatic rollout does not replace.
+    /// The environment runs or moves to a newer release, which an automatic rollout does not
+    /// replace.
     #[error("{environment} runs or moves to {release}, which is newer")]
     NewerRelease { environment: Subject, release: ReleaseId },
     /// The release was rolled back in the environment, and no person has cleared it since.
@@ -259,16 +269,33 @@ pub enum Rejection {
         /// Last port of the target's range.
         last: u16,
     },
-    /// A release has a fixed port in the range of a target, which might lease it to another service.
-    #[error("port `{port}` of service {service} is {number}, of the range {first}-{last} that target {target} keeps for `auto`")]
-    FixedPortInRange { service: ServiceName, port: PortName, number: u16, target: TargetName, first: u16, last: u16 },
-    /// A target would belong to two environments that run the same pipeline. Only one of them can assign it a release.
+    /// A release has a fixed port in the range of a target, which might lease it to another
+    /// service.
+    #[error(
+        "port `{port}` of service {service} is {number}, of the range {first}-{last} that target {target} keeps for `auto`"
+    )]
+    FixedPortInRange {
+        service: ServiceName,
+        port: PortName,
+        number: u16,
+        target: TargetName,
+        first: u16,
+        last: u16,
+    },
+    /// A target would belong to two environments that run the same pipeline. Only one of them can
+    /// assign it a release.
     #[error("target {target} would belong to {one} and {other}, which both run {pipeline}")]
-    SharedTarget { target: TargetName, one: EnvironmentName, other: EnvironmentName, pipeline: PipelineName },
+    SharedTarget {
+        target: TargetName,
+        one: EnvironmentName,
+        other: EnvironmentName,
+        pipeline: PipelineName,
+    },
     /// The environment runs the release to which it should go back.
     #[error("{environment} runs {release} already")]
     AlreadyDeployed { environment: Subject, release: ReleaseId },
-    /// A release that never ran in the environment is no way back if it is newer, or if the environment is protected.
+    /// A release that never ran in the environment is no way back if it is newer, or if the
+    /// environment is protected.
     #[error("{environment} never ran {release}, so that it cannot go back to it")]
     NeverRan { environment: Subject, release: ReleaseId },
     /// The archiver's segment or entries are invalid.
@@ -472,10 +499,20 @@ mod tests {
 
     #[test]
     fn subject_in_use_is_refused_with_each_blocker_and_its_way_out() {
-        let blockers = ["shop", "blog"].map(|name| Blocker::Pipeline(name.parse().unwrap())).to_vec();
-        let in_use = Rejection::InUse { subject: Subject::Repository("code".parse().unwrap()), blockers };
-        assert_eq!(in_use.to_string(), "repository/code is in use: pipeline shop builds it; pipeline blog builds it");
+        let blockers =
+            ["shop", "blog"].map(|name| Blocker::Pipeline(name.parse().unwrap())).to_vec();
+        let in_use =
+            Rejection::InUse { subject: Subject::Repository("code".parse().unwrap()), blockers };
+        assert_eq!(
+            in_use.to_string(),
+            "repository/code is in use: pipeline shop builds it; pipeline blog builds it"
+        );
         let hint = in_use.hint();
-        assert!(["shop", "blog"].iter().all(|name| hint.contains(&format!("`swell pipeline rm {name}`"))), "{hint}");
+        assert!(
+            ["shop", "blog"]
+                .iter()
+                .all(|name| hint.contains(&format!("`swell pipeline rm {name}`"))),
+            "{hint}"
+        );
     }
 }

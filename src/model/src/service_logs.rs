@@ -1,5 +1,6 @@
-//! Messages by which a server reads the output of services on a target, a page at a time. The request travels in the agent's session, the
-//! page beside it over HTTP. The agent keeps nothing between two pages.
+//! Messages by which a server reads the output of services on a target, a page at a time. The
+//! request travels in the agent's session, the page beside it over HTTP. The agent keeps nothing
+//! between two pages.
 
 use std::collections::BTreeMap;
 
@@ -42,14 +43,16 @@ pub enum LogStart {
     Tail { lines: u32, age_max: Option<Millis> },
     /// [`LogPage::next`] of the page before.
     After(LogCursor),
-    /// In place of the output of services: that of a task, or its input. The answer is [`LogPage::task`].
+    /// In place of the output of services: that of a task, or its input. The answer is
+    /// [`LogPage::task`].
     Task(TaskExchange),
 }
 
 /// A server's request for a page of output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRequest {
-    /// A random number that only this agent learns. It admits one page to `/v1/agents/logs/{ticket}`.
+    /// A random number that only this agent learns. It admits one page to
+    /// `/v1/agents/logs/{ticket}`.
     pub ticket: u128,
     pub pipeline: PipelineName,
     /// None for all services of the pipeline.
@@ -63,7 +66,8 @@ pub struct ServiceLine {
     /// Time of its first byte, by the target's clock.
     pub at: Timestamp,
     pub service: ServiceName,
-    /// Number of the process among those of its pipeline on the target: a higher one after each start.
+    /// Number of the process among those of its pipeline on the target: a higher one after each
+    /// start.
     pub run: u64,
     pub stderr: bool,
     /// Without the line break, and with replacement characters for bytes that are not UTF-8.
@@ -90,10 +94,13 @@ pub struct LogPage {
 }
 
 impl LogPage {
-    /// Whether it keeps the bounds that agents of this program keep. Its last line may be long, and take three bytes for each of output.
+    /// Whether it keeps the bounds that agents of this program keep. Its last line may be long, and
+    /// take three bytes for each of output.
     pub fn is_bounded(&self) -> bool {
         let weight: usize = self.lines.iter().map(ServiceLine::weight).sum();
-        weight <= LOG_PAGE_BYTES + 4 * LOG_LINE_BYTES_MAX && self.next.len() <= LOG_RUNS_MAX && !(self.has_more && weight == 0)
+        weight <= LOG_PAGE_BYTES + 4 * LOG_LINE_BYTES_MAX
+            && self.next.len() <= LOG_RUNS_MAX
+            && !(self.has_more && weight == 0)
     }
 }
 
@@ -127,8 +134,10 @@ mod tests {
 
     #[test]
     fn page_has_positions_of_at_most_256_processes() {
-        let with_runs =
-            |count: u64| LogPage { next: (0..count).map(|run| (run, LogPosition::default())).collect(), ..page(&[1]) };
+        let with_runs = |count: u64| LogPage {
+            next: (0..count).map(|run| (run, LogPosition::default())).collect(),
+            ..page(&[1])
+        };
         assert_eq!([256, 257].map(|count| with_runs(count).is_bounded()), [true, false]);
     }
 

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     digest::Digest,
     ids::{
-        BuildId, EnvironmentName, ForgeName, IdError, PipelineName, ReleaseId, RepositoryName, RolloutId, RunnerName, SecretName,
-        TargetName, TaskId, TokenId,
+        BuildId, EnvironmentName, ForgeName, IdError, PipelineName, ReleaseId, RepositoryName,
+        RolloutId, RunnerName, SecretName, TargetName, TaskId, TokenId,
     },
 };
 
@@ -70,10 +70,14 @@ impl fmt::Display for Subject {
 impl FromStr for Subject {
     type Err = IdError;
 
-    /// Accepts only what [`Display`](fmt::Display) writes, since indexes have subjects by that text.
+    /// Accepts only what [`Display`](fmt::Display) writes, since indexes have subjects by that
+    /// text.
     fn from_str(text: &str) -> Result<Self, IdError> {
         let subject = parse(text).filter(|subject| subject.to_string() == text);
-        subject.ok_or_else(|| IdError { text: text.to_owned(), expected: "a subject, such as `build/b42`" })
+        subject.ok_or_else(|| IdError {
+            text: text.to_owned(),
+            expected: "a subject, such as `build/b42`",
+        })
     }
 }
 
@@ -112,7 +116,16 @@ mod tests {
     #[test]
     fn subject_of_every_kind_is_read_as_it_is_written() {
         let artifact = Subject::Artifact(Digest::default()).to_string();
-        let named = ["secret", "repository", "forge", "pipeline", "image", "environment", "target", "runner"];
+        let named = [
+            "secret",
+            "repository",
+            "forge",
+            "pipeline",
+            "image",
+            "environment",
+            "target",
+            "runner",
+        ];
         let others = [
             "cluster",
             "archive",
@@ -123,7 +136,12 @@ mod tests {
             "rollout/r7",
             "image/a/b:1",
         ];
-        for text in named.map(|kind| format!("{kind}/shop")).into_iter().chain(others.map(str::to_owned)).chain([artifact]) {
+        for text in named
+            .map(|kind| format!("{kind}/shop"))
+            .into_iter()
+            .chain(others.map(str::to_owned))
+            .chain([artifact])
+        {
             assert_eq!(text.parse::<Subject>().map(|subject| subject.to_string()), Ok(text));
         }
     }
@@ -131,7 +149,16 @@ mod tests {
     #[test]
     fn kind_or_other_spelling_is_no_subject() {
         let bare_digest = format!("artifact/{}", Digest::default().hex());
-        for text in ["", "image", "image/", "image/a/", "cluster/a", "build/r7", "fleet/a", bare_digest.as_str()] {
+        for text in [
+            "",
+            "image",
+            "image/",
+            "image/a/",
+            "cluster/a",
+            "build/r7",
+            "fleet/a",
+            bare_digest.as_str(),
+        ] {
             assert!(text.parse::<Subject>().is_err(), "{text}");
         }
     }

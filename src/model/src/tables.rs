@@ -1,6 +1,8 @@
-//! Access to state: typed records under ordered keys. Knows nothing of how they are encoded or stored.
+//! Access to state: typed records under ordered keys. Knows nothing of how they are encoded or
+//! stored.
 //!
-//! `storage` implements these traits on RocksDB, and `MemoryTables` on an ordered map for tests and simulations.
+//! `storage` implements these traits on RocksDB, and `MemoryTables` on an ordered map for tests and
+//! simulations.
 
 #[cfg(any(test, feature = "testing"))]
 mod memory;
@@ -14,7 +16,8 @@ use crate::{change::Change, release::Uses};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryTables;
 
-/// Table of state, one for each type of record. Stored as a column family; the order here is not part of any format.
+/// Table of state, one for each type of record. Stored as a column family; the order here is not
+/// part of any format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
     /// The record of the cluster as a whole.
@@ -411,15 +414,18 @@ pub enum TablesError {
         /// Message of the store.
         cause: String,
     },
-    /// There are more records than one scan returns: a caller that wants them all uses [`ReadTables::for_each`].
+    /// There are more records than one scan returns: a caller that wants them all uses
+    /// [`ReadTables::for_each`].
     #[error("{table} has more than {most} records to scan at once; this is a defect, please report it", table = table.name(), most = SCAN_RECORDS_MAX)]
     TooMany { table: Table },
-    /// Nobody waits for the answer any more. Only reads for requests end so, never those of commands.
+    /// Nobody waits for the answer any more. Only reads for requests end so, never those of
+    /// commands.
     #[error("the request that this read was for is gone")]
     Abandoned,
 }
 
-/// The most records that one scan returns. Where there are more, a scan that asks for so many fails instead of leaving some out.
+/// The most records that one scan returns. Where there are more, a scan that asks for so many fails
+/// instead of leaving some out.
 pub const SCAN_RECORDS_MAX: usize = 100_000;
 
 /// Number of records that [`ReadTables::for_each`] reads at a time.
@@ -465,7 +471,8 @@ pub trait ReadTables {
     /// Returns the record under `key`, if there is one.
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError>;
 
-    /// Returns the first `limit` records. Callers use [`ReadTables::scan`] instead, which never drops records silently.
+    /// Returns the first `limit` records. Callers use [`ReadTables::scan`] instead, which never
+    /// drops records silently.
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError>;
 
     /// Returns the first `limit` records, or all of them with a `limit` of [`SCAN_RECORDS_MAX`].
@@ -477,11 +484,19 @@ pub trait ReadTables {
             return self.read_first(scan, limit);
         }
         let all = self.read_first(scan, SCAN_RECORDS_MAX + 1)?;
-        if all.len() > SCAN_RECORDS_MAX { Err(TablesError::TooMany { table: R::TABLE }) } else { Ok(all) }
+        if all.len() > SCAN_RECORDS_MAX {
+            Err(TablesError::TooMany { table: R::TABLE })
+        } else {
+            Ok(all)
+        }
     }
 
     /// Calls `each` with every record, of which at most a thousand are in memory at a time.
-    fn for_each<R: Record>(&self, mut scan: Scan, mut each: impl FnMut(R)) -> Result<(), TablesError> {
+    fn for_each<R: Record>(
+        &self,
+        mut scan: Scan,
+        mut each: impl FnMut(R),
+    ) -> Result<(), TablesError> {
         loop {
             let page: Vec<R> = self.read_first(&scan, PAGE_RECORDS)?;
             scan.after = page.get(PAGE_RECORDS - 1).map(Record::key);
@@ -512,10 +527,14 @@ mod tests {
     fn scan_of_more_records_than_it_returns_fails_and_for_each_reads_them_all() {
         let mut tables = MemoryTables::new();
         let put = |tables: &mut MemoryTables, number: u64| {
-            tables.put(&OpenBuild { build: BuildId(number), pipeline: "shop".parse().unwrap() }).unwrap();
+            tables
+                .put(&OpenBuild { build: BuildId(number), pipeline: "shop".parse().unwrap() })
+                .unwrap();
         };
         (0..SCAN_RECORDS_MAX as u64).for_each(|number| put(&mut tables, number));
-        let all = |tables: &MemoryTables| tables.scan::<OpenBuild>(&Scan::all(), SCAN_RECORDS_MAX).map(|all| all.len());
+        let all = |tables: &MemoryTables| {
+            tables.scan::<OpenBuild>(&Scan::all(), SCAN_RECORDS_MAX).map(|all| all.len())
+        };
         assert_eq!(all(&tables).unwrap(), SCAN_RECORDS_MAX);
         put(&mut tables, SCAN_RECORDS_MAX as u64);
         assert!(matches!(all(&tables), Err(TablesError::TooMany { table: Table::OpenBuilds })));
@@ -540,7 +559,9 @@ mod tests {
         for count in [0, 1, PAGE_RECORDS - 1, PAGE_RECORDS, PAGE_RECORDS + 1, 2 * PAGE_RECORDS] {
             let (mut tables, mut read) = (MemoryTables::new(), Vec::new());
             let builds: Vec<BuildId> = (0..count as u64).map(BuildId).collect();
-            builds.iter().for_each(|&build| tables.put(&OpenBuild { build, pipeline: "shop".parse().unwrap() }).unwrap());
+            builds.iter().for_each(|&build| {
+                tables.put(&OpenBuild { build, pipeline: "shop".parse().unwrap() }).unwrap()
+            });
             tables.for_each(Scan::all(), |open: OpenBuild| read.push(open.build)).unwrap();
             assert_eq!(read, builds);
         }

@@ -1,4 +1,5 @@
-//! Tests of the names and limits on which scripts, stored data and other versions of the program rely.
+//! Tests of the names and limits on which scripts, stored data and other versions of the program
+//! rely.
 
 #![allow(clippy::unwrap_used)]
 
@@ -48,17 +49,34 @@ fn name_that_is_shown_is_the_one_that_is_read() {
     assert_read_back(InstanceState::name, "starting serving unhealthy draining");
     assert_read_back(HealthState::name, "stopped healthy starting degraded down unknown");
     assert_read_back(RestartState::name, "restarting restarted failed superseded");
-    assert_read_back(Provider::name, "github gitlab gitea forgejo gogs bitbucket-cloud bitbucket-dc");
-    assert_read_back(Denial::name, "unknown-token token-expired token-revoked token-used-up bad-signature forbidden");
-    assert_read_back(Denial::name, "unknown-certificate certificate-expired certificate-needed other-generation");
+    assert_read_back(
+        Provider::name,
+        "github gitlab gitea forgejo gogs bitbucket-cloud bitbucket-dc",
+    );
+    assert_read_back(
+        Denial::name,
+        "unknown-token token-expired token-revoked token-used-up bad-signature forbidden",
+    );
+    assert_read_back(
+        Denial::name,
+        "unknown-certificate certificate-expired certificate-needed other-generation",
+    );
 }
 
 #[test]
 fn states_that_are_only_shown_keep_their_names() {
-    assert_eq!([Level::Normal, Level::Low, Level::High].map(Level::name), ["normal", "low-water", "high-water"]);
+    assert_eq!(
+        [Level::Normal, Level::Low, Level::High].map(Level::name),
+        ["normal", "low-water", "high-water"]
+    );
     let states = [TargetState::Connected, TargetState::Disconnected, TargetState::Lost];
     assert_eq!(states.map(TargetState::name), ["connected", "disconnected", "lost"]);
-    let health = [TargetHealth::Healthy, TargetHealth::Starting, TargetHealth::Unhealthy, TargetHealth::Unreachable];
+    let health = [
+        TargetHealth::Healthy,
+        TargetHealth::Starting,
+        TargetHealth::Unhealthy,
+        TargetHealth::Unreachable,
+    ];
     assert_eq!(health.map(TargetHealth::name), ["healthy", "starting", "unhealthy", "unreachable"]);
     let waves = [WaveStatus::Waiting, WaveStatus::Active, WaveStatus::Passed, WaveStatus::Failed];
     assert_eq!(waves.map(WaveStatus::name), ["waiting", "active", "passed", "failed"]);
@@ -69,7 +87,8 @@ fn no_two_tables_share_a_column_family() {
     assert_eq!(BTreeSet::from(Table::ALL.map(Table::name)).len(), Table::ALL.len());
 }
 
-/// During an upgrade a sender keeps to the limit of its own version, and a receiver enforces that of another.
+/// During an upgrade a sender keeps to the limit of its own version, and a receiver enforces that
+/// of another.
 #[test]
 fn limits_of_messages_are_those_that_other_versions_expect() {
     let bytes = [FRAME_BYTES_MAX, ROUTES_BYTES_MAX, LOG_BATCH_BYTES, REPORT_BYTES_MAX];

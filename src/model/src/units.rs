@@ -1,5 +1,5 @@
-//! Quantities that people write as `30m`, `4GiB` or `10%` and that state keeps as whole numbers. Knows nothing of the entities that use
-//! them.
+//! Quantities that people write as `30m`, `4GiB` or `10%` and that state keeps as whole numbers.
+//! Knows nothing of the entities that use them.
 
 use std::{fmt, str::FromStr};
 
@@ -31,13 +31,17 @@ impl Millis {
     }
 }
 
-const MILLIS_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
+const MILLIS_UNITS: [(&str, u64); 5] =
+    [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
 impl FromStr for Millis {
     type Err = UnitError;
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
-        let error = || UnitError { text: text.to_owned(), expected: "a length of time such as `250ms`, `10s`, `5m` or `1h30m`" };
+        let error = || UnitError {
+            text: text.to_owned(),
+            expected: "a length of time such as `250ms`, `10s`, `5m` or `1h30m`",
+        };
         let mut rest = text.trim();
         let mut total: u64 = 0;
         if rest.is_empty() {
@@ -48,8 +52,14 @@ impl FromStr for Millis {
             let number: u64 = rest[..digits].parse().map_err(|_| error())?;
             rest = &rest[digits..];
             let unit_len = rest.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(rest.len());
-            let (_, scale) = MILLIS_UNITS.iter().find(|(unit, _)| *unit == &rest[..unit_len]).ok_or_else(error)?;
-            total = number.checked_mul(*scale).and_then(|part| total.checked_add(part)).ok_or_else(error)?;
+            let (_, scale) = MILLIS_UNITS
+                .iter()
+                .find(|(unit, _)| *unit == &rest[..unit_len])
+                .ok_or_else(error)?;
+            total = number
+                .checked_mul(*scale)
+                .and_then(|part| total.checked_add(part))
+                .ok_or_else(error)?;
             rest = &rest[unit_len..];
         }
         Ok(Self(total))
@@ -73,7 +83,9 @@ impl fmt::Display for Millis {
 }
 
 /// A point in time, in milliseconds since 1970-01-01T00:00:00Z.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct Timestamp(pub u64);
 
@@ -107,10 +119,14 @@ const BYTE_UNITS: [(&str, u64); 10] = [
 ];
 
 impl ByteSize {
-    /// Formats the exact size, in the largest unit without a fraction, such as `1500MB`. [`fmt::Display`] rounds instead.
+    /// Formats the exact size, in the largest unit without a fraction, such as `1500MB`.
+    /// [`fmt::Display`] rounds instead.
     pub fn exactly(self) -> String {
         let fits = |(_, scale): &&(&str, u64)| self.0 >= *scale && self.0.is_multiple_of(*scale);
-        BYTE_UNITS.iter().find(fits).map_or_else(|| "0B".to_owned(), |(unit, scale)| format!("{}{unit}", self.0 / scale))
+        BYTE_UNITS
+            .iter()
+            .find(fits)
+            .map_or_else(|| "0B".to_owned(), |(unit, scale)| format!("{}{unit}", self.0 / scale))
     }
 }
 
@@ -118,7 +134,10 @@ impl FromStr for ByteSize {
     type Err = UnitError;
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
-        let error = || UnitError { text: text.to_owned(), expected: "a size such as `512MiB`, `4GiB` or `200MB`" };
+        let error = || UnitError {
+            text: text.to_owned(),
+            expected: "a size such as `512MiB`, `4GiB` or `200MB`",
+        };
         let text_trimmed = text.trim();
         let digits = text_trimmed.find(|c: char| !c.is_ascii_digit()).unwrap_or(text_trimmed.len());
         let number: u64 = text_trimmed[..digits].parse().map_err(|_| error())?;
@@ -169,8 +188,10 @@ impl FromStr for BasisPoints {
     type Err = UnitError;
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
-        let error =
-            || UnitError { text: text.to_owned(), expected: "a share between `0%` and `100%`, with at most two decimals" };
+        let error = || UnitError {
+            text: text.to_owned(),
+            expected: "a share between `0%` and `100%`, with at most two decimals",
+        };
         let number = text.trim().strip_suffix('%').ok_or_else(error)?.trim_end();
         let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
         if whole.is_empty() || decimals.len() > 2 || !decimals.chars().all(|c| c.is_ascii_digit()) {
@@ -228,10 +249,10 @@ impl FromStr for Amount {
     fn from_str(text: &str) -> Result<Self, UnitError> {
         match text.trim().parse() {
             Ok(count) => Ok(Self::Count(count)),
-            Err(_) => text
-                .parse()
-                .map(Self::Share)
-                .map_err(|_| UnitError { text: text.to_owned(), expected: "a count such as `3` or a share such as `10%`" }),
+            Err(_) => text.parse().map(Self::Share).map_err(|_| UnitError {
+                text: text.to_owned(),
+                expected: "a count such as `3` or a share such as `10%`",
+            }),
         }
     }
 }
@@ -250,7 +271,11 @@ macro_rules! serde_as_text_or_number {
     ($name:ident, $number:ty, $text:path) => {
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                if serializer.is_human_readable() { $text(*self).serialize(serializer) } else { self.0.serialize(serializer) }
+                if serializer.is_human_readable() {
+                    $text(*self).serialize(serializer)
+                } else {
+                    self.0.serialize(serializer)
+                }
             }
         }
 
@@ -345,13 +370,17 @@ mod tests {
 
     #[test]
     fn size_is_shown_in_the_largest_unit_with_one_decimal() {
-        let shown = [0, 1023, 1024, 1536, 3 << 20, (5 << 30) + (1 << 29), 1 << 40].map(|bytes| ByteSize(bytes).to_string());
+        let shown = [0, 1023, 1024, 1536, 3 << 20, (5 << 30) + (1 << 29), 1 << 40]
+            .map(|bytes| ByteSize(bytes).to_string());
         assert_eq!(shown, ["0B", "1023B", "1KiB", "1.5KiB", "3MiB", "5.5GiB", "1TiB"]);
     }
 
     #[test]
     fn share_is_shown_without_trailing_zeros() {
-        assert_eq!([1000, 9950, 25, 105].map(|points| BasisPoints(points).to_string()), ["10%", "99.5%", "0.25%", "1.05%"]);
+        assert_eq!(
+            [1000, 9950, 25, 105].map(|points| BasisPoints(points).to_string()),
+            ["10%", "99.5%", "0.25%", "1.05%"]
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Connections from other servers. Anybody may connect, so what happens before a certificate is accepted has bounds of its own.
+//! Connections from other servers. Anybody may connect, so what happens before a certificate is
+//! accepted has bounds of its own.
 
 use std::{
     cmp::Reverse,
@@ -12,7 +13,9 @@ use std::{
 
 use futures::future::BoxFuture;
 use http_body_util::{Either, Full};
-use hyper::{Request, Response, StatusCode, body::Incoming, server::conn::http2, service::service_fn};
+use hyper::{
+    Request, Response, StatusCode, body::Incoming, server::conn::http2, service::service_fn,
+};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use swell_system::sockets;
 use tokio::{
@@ -27,12 +30,14 @@ use crate::{
     wire::{self, Body, PeerStream},
 };
 
-/// Most connections that have not shown the certificate of a server. See [`eviction_index`] for one more.
+/// Most connections that have not shown the certificate of a server. See [`eviction_index`] for one
+/// more.
 const STRANGERS_MAX: usize = 128;
 /// Delay after a failed accept, such as for too many open files.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-pub(crate) type Handler = Arc<dyn Fn(u64, Incoming) -> BoxFuture<'static, io::Result<Body>> + Send + Sync>;
+pub(crate) type Handler =
+    Arc<dyn Fn(u64, Incoming) -> BoxFuture<'static, io::Result<Body>> + Send + Sync>;
 type MeshHandler = Arc<dyn Fn(u64, PeerStream) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The receivers of requests and connections.
@@ -46,7 +51,8 @@ pub(crate) struct Handlers {
 pub(crate) struct Acceptor {
     pub authenticator: Arc<dyn Authenticator>,
     pub handlers: RwLock<Handlers>,
-    /// Carry all connections but those of consensus, whoever opens them: later requests share a connection with the first.
+    /// Carry all connections but those of consensus, whoever opens them: later requests share a
+    /// connection with the first.
     pub general_threads: Handle,
 }
 
@@ -88,26 +94,35 @@ impl Acceptor {
     /// The threads that carry connections of `protocol`.
     pub fn threads(&self, protocol: &[u8]) -> Handle {
         let consensus = self.handlers(|handlers| handlers.consensus_threads.clone());
-        consensus.filter(|_| protocol == wire::CONSENSUS).unwrap_or_else(|| self.general_threads.clone())
+        consensus
+            .filter(|_| protocol == wire::CONSENSUS)
+            .unwrap_or_else(|| self.general_threads.clone())
     }
 
     fn handlers<T>(&self, read: impl FnOnce(&Handlers) -> T) -> T {
         read(&self.handlers.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Finds out which server connects. Whoever passes the handshake and is none gets the reason for each request.
+    /// Finds out which server connects. Whoever passes the handshake and is none gets the reason
+    /// for each request.
     async fn admit(self: Arc<Self>, socket: TcpStream) -> io::Result<(u64, PeerStream)> {
         sockets::prepare(&socket, wire::SILENCE_MAX)?;
         let mut config = self.authenticator.server_config();
-        config.alpn_protocols = [wire::CONSENSUS, wire::MESH, wire::HTTP2].map(<[u8]>::to_vec).into();
+        config.alpn_protocols =
+            [wire::CONSENSUS, wire::MESH, wire::HTTP2].map(<[u8]>::to_vec).into();
         let stream = PeerStream::from(TlsAcceptor::from(Arc::new(config)).accept(socket).await?);
         let reason = match wire::identifier(&*self.authenticator, &stream)?() {
             Ok(server) => return Ok((server, stream)),
             Err(reason) => reason,
         };
         let text = reason.clone();
-        let refuse = service_fn(move |_| std::future::ready(Ok::<_, Infallible>(failure(StatusCode::FORBIDDEN, &text))));
-        http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), refuse).await.ok();
+        let refuse = service_fn(move |_| {
+            std::future::ready(Ok::<_, Infallible>(failure(StatusCode::FORBIDDEN, &text)))
+        });
+        http2::Builder::new(TokioExecutor::new())
+            .serve_connection(TokioIo::new(stream), refuse)
+            .await
+            .ok();
         Err(io::Error::other(reason))
     }
 
@@ -128,25 +143,38 @@ impl Acceptor {
             return Ok(());
         }
         let mut builder = http2::Builder::new(TokioExecutor::new());
-        builder.timer(TokioTimer::new()).keep_alive_interval(wire::CHECK_EVERY).keep_alive_timeout(wire::SILENCE_MAX);
-        builder.initial_stream_window_size(wire::STREAM_WINDOW).initial_connection_window_size(wire::CONNECTION_WINDOW);
+        builder
+            .timer(TokioTimer::new())
+            .keep_alive_interval(wire::CHECK_EVERY)
+            .keep_alive_timeout(wire::SILENCE_MAX);
+        builder
+            .initial_stream_window_size(wire::STREAM_WINDOW)
+            .initial_connection_window_size(wire::CONNECTION_WINDOW);
         builder.max_concurrent_streams(wire::STREAMS_MAX);
         let service = service_fn(move |request| Arc::clone(&self).answer(server, request));
         builder.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
     }
 
-    async fn answer(self: Arc<Self>, server: u64, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+    async fn answer(
+        self: Arc<Self>,
+        server: u64,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Infallible> {
         let name = request.uri().path().trim_start_matches('/');
         let Some(handler) = self.handlers(|handlers| handlers.methods.get(name).cloned()) else {
             return Ok(failure(StatusCode::NOT_FOUND, "no such method"));
         };
         let answer = handler(server, request.into_body()).await;
-        Ok(answer.map_or_else(|error| failure(StatusCode::BAD_REQUEST, &error.to_string()), Response::new))
+        Ok(answer.map_or_else(
+            |error| failure(StatusCode::BAD_REQUEST, &error.to_string()),
+            Response::new,
+        ))
     }
 }
 
-/// The position of the connection that gives way, among those from `addresses`, the oldest first: the oldest of the sender who has the
-/// most. So neither silent connections nor a flood of new ones keep a server out. An IPv6 sender has a whole /64.
+/// The position of the connection that gives way, among those from `addresses`, the oldest first:
+/// the oldest of the sender who has the most. So neither silent connections nor a flood of new ones
+/// keep a server out. An IPv6 sender has a whole /64.
 fn eviction_index(addresses: impl Iterator<Item = IpAddr>) -> usize {
     let mut senders = BTreeMap::new();
     for (position, address) in addresses.enumerate() {
@@ -172,7 +200,9 @@ mod tests {
 
     #[test]
     fn flood_on_the_peer_port_displaces_its_own_connections() {
-        let position = |addresses: &str| eviction_index(addresses.split(' ').map(|address| address.parse().unwrap()));
+        let position = |addresses: &str| {
+            eviction_index(addresses.split(' ').map(|address| address.parse().unwrap()))
+        };
         assert_eq!(position("10.0.0.2 10.0.0.1 10.0.0.3"), 0);
         assert_eq!(position("10.0.0.1 10.0.0.9 10.0.0.2 10.0.0.9"), 1);
         assert_eq!(position("::ffff:10.0.0.1 ::ffff:10.0.0.2 2001:db8::1 2001:db8::2"), 2);

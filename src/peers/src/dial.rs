@@ -29,7 +29,10 @@ pub(crate) struct Destination {
 impl Destination {
     pub async fn connect(&self) -> Result<PeerStream, PeerError> {
         let connected = tokio::time::timeout(wire::CONNECT_TIMEOUT, self.handshake()).await;
-        connected.map_err(|_| io::ErrorKind::TimedOut.into()).flatten().map_err(|error| self.unreachable(&error))
+        connected
+            .map_err(|_| io::ErrorKind::TimedOut.into())
+            .flatten()
+            .map_err(|error| self.unreachable(&error))
     }
 
     async fn handshake(&self) -> io::Result<PeerStream> {
@@ -37,7 +40,8 @@ impl Destination {
         sockets::prepare(&socket, wire::SILENCE_MAX)?;
         let (mut config, name) = self.authenticator.client_config();
         config.alpn_protocols = vec![self.protocol.to_vec()];
-        let stream = PeerStream::from(TlsConnector::from(Arc::new(config)).connect(name, socket).await?);
+        let stream =
+            PeerStream::from(TlsConnector::from(Arc::new(config)).connect(name, socket).await?);
         match wire::identifier(&*self.authenticator, &stream)?().map_err(io::Error::other)? {
             found if found == self.server => Ok(stream),
             found => Err(io::Error::other(format!("server {found} answers there"))),
@@ -45,18 +49,27 @@ impl Destination {
     }
 
     fn unreachable(&self, error: &dyn std::error::Error) -> PeerError {
-        PeerError::Unreachable { server: self.server, cause: format!("{}: {}", self.address, chain(error)) }
+        PeerError::Unreachable {
+            server: self.server,
+            cause: format!("{}: {}", self.address, chain(error)),
+        }
     }
 
     /// Opens HTTP/2. The future carries the requests until the connection ends.
     async fn open(&self) -> Result<(SendRequest<Body>, impl Future<Output = ()>), PeerError> {
         let stream = self.connect().await?;
-        let identify = wire::identifier(&*self.authenticator, &stream).map_err(|error| self.unreachable(&error))?;
+        let identify = wire::identifier(&*self.authenticator, &stream)
+            .map_err(|error| self.unreachable(&error))?;
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_while_idle(true);
         builder.keep_alive_interval(wire::CHECK_EVERY).keep_alive_timeout(wire::SILENCE_MAX);
-        builder.initial_stream_window_size(wire::STREAM_WINDOW).initial_connection_window_size(wire::CONNECTION_WINDOW);
-        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(|error| self.unreachable(&error))?;
+        builder
+            .initial_stream_window_size(wire::STREAM_WINDOW)
+            .initial_connection_window_size(wire::CONNECTION_WINDOW);
+        let (sender, connection) = builder
+            .handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| self.unreachable(&error))?;
         let carry = async move {
             tokio::select! {
                 ended = connection => tracing::debug!(server = self.server, error = ?ended.err(), "connection to a server ended"),
@@ -67,7 +80,8 @@ impl Destination {
     }
 }
 
-/// A connection that is open or being opened. A request that gives up does not end the attempt: the next one may find it open.
+/// A connection that is open or being opened. A request that gives up does not end the attempt: the
+/// next one may find it open.
 #[derive(Clone)]
 pub(crate) struct Connection {
     address: Arc<str>,
@@ -87,14 +101,19 @@ impl Connection {
                 Err(error) => drop(opening.send(Err(error))),
             }
         });
-        let stopping = move |_| PeerError::Unreachable { server, cause: "this server is stopping".to_owned() };
-        Self { address, opened: opened.map(move |opened| opened.map_err(stopping).flatten()).boxed().shared() }
+        let stopping =
+            move |_| PeerError::Unreachable { server, cause: "this server is stopping".to_owned() };
+        Self {
+            address,
+            opened: opened.map(move |opened| opened.map_err(stopping).flatten()).boxed().shared(),
+        }
     }
 
     /// Whether it leads to `address` and has not failed.
     pub fn is_usable(&self, address: &str) -> bool {
         let opened = self.opened.clone().now_or_never();
-        *self.address == *address && opened.is_none_or(|opened| opened.is_ok_and(|sender| !sender.is_closed()))
+        *self.address == *address
+            && opened.is_none_or(|opened| opened.is_ok_and(|sender| !sender.is_closed()))
     }
 
     pub async fn sender(self) -> Result<SendRequest<Body>, PeerError> {

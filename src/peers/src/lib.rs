@@ -1,5 +1,5 @@
-//! The peer port: calls, streams and the mesh's connections between servers, over TLS with certificates on both sides. Must not know what
-//! they say, nor when to try again.
+//! The peer port: calls, streams and the mesh's connections between servers, over TLS with
+//! certificates on both sides. Must not know what they say, nor when to try again.
 //!
 //! - `method`: the name, types and limits of a request, which both sides share
 //! - `peers`: the handle that sends requests and registers their handlers

@@ -2,7 +2,8 @@
 
 use std::{marker::PhantomData, time::Duration};
 
-/// A kind of traffic. Each has its own connection to a server, so that a snapshot never delays a heartbeat.
+/// A kind of traffic. Each has its own connection to a server, so that a snapshot never delays a
+/// heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Channel {
     /// Messages of Raft, on the threads of consensus.
@@ -23,9 +24,16 @@ pub struct Method<Q, A> {
 }
 
 impl<Q, A> Method<Q, A> {
-    /// A method with a `name` such as `raft/vote`, 5 s for its answer, and 1 MiB for each of request and answer.
+    /// A method with a `name` such as `raft/vote`, 5 s for its answer, and 1 MiB for each of
+    /// request and answer.
     pub const fn new(name: &'static str, channel: Channel) -> Self {
-        Self { name, channel, timeout: Duration::from_secs(5), bytes_max: 1 << 20, types: PhantomData }
+        Self {
+            name,
+            channel,
+            timeout: Duration::from_secs(5),
+            bytes_max: 1 << 20,
+            types: PhantomData,
+        }
     }
 
     /// Sets the time from the call to the answer. Bytes that follow the answer may take longer.
@@ -33,7 +41,8 @@ impl<Q, A> Method<Q, A> {
         Self { timeout, ..self }
     }
 
-    /// Sets the most bytes of an encoded request or answer. Bytes that follow them are not counted: their reader bounds them.
+    /// Sets the most bytes of an encoded request or answer. Bytes that follow them are not counted:
+    /// their reader bounds them.
     pub const fn bytes_max(self, bytes_max: usize) -> Self {
         Self { bytes_max, ..self }
     }

@@ -35,13 +35,24 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// The peers of server `id`: none, until [`set_addresses`](Self::set_addresses). The caller's runtime carries their connections.
+    /// The peers of server `id`: none, until [`set_addresses`](Self::set_addresses). The caller's
+    /// runtime carries their connections.
     ///
     /// # Panics
     /// Outside a runtime of tokio.
     pub fn new(id: u64, authenticator: Arc<dyn Authenticator>) -> Self {
-        let acceptor = Arc::new(Acceptor { authenticator, handlers: Default::default(), general_threads: Handle::current() });
-        Self { id, acceptor, addresses: watch::Sender::default(), redirects: Arc::default(), connections: Arc::default() }
+        let acceptor = Arc::new(Acceptor {
+            authenticator,
+            handlers: Default::default(),
+            general_threads: Handle::current(),
+        });
+        Self {
+            id,
+            acceptor,
+            addresses: watch::Sender::default(),
+            redirects: Arc::default(),
+            connections: Arc::default(),
+        }
     }
 
     /// The id of this server.
@@ -61,16 +72,21 @@ impl Peers {
 
     /// Replaces the members. Consensus is the one caller.
     pub fn set_addresses(&self, addresses: BTreeMap<u64, String>) {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner).retain(|(server, _), _| addresses.contains_key(server));
+        self.connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|(server, _), _| addresses.contains_key(server));
         self.addresses.send_if_modified(|known| std::mem::replace(known, addresses) != *known);
     }
 
-    /// Dials `server` at the `address` that it gave itself. Agreeing on a new address may take the vote of the one that moved.
+    /// Dials `server` at the `address` that it gave itself. Agreeing on a new address may take the
+    /// vote of the one that moved.
     pub fn redirect(&self, server: u64, address: String) {
         let members = self.addresses.borrow().clone();
         let mut redirects = self.redirects.lock().unwrap_or_else(PoisonError::into_inner);
         redirects.insert(server, address);
-        redirects.retain(|server, address| members.get(server).is_some_and(|agreed| agreed != address));
+        redirects
+            .retain(|server, address| members.get(server).is_some_and(|agreed| agreed != address));
     }
 
     /// Has `threads` carry the connections of [`Channel::Consensus`] and run their handlers.
@@ -78,7 +94,8 @@ impl Peers {
         self.handlers().consensus_threads = Some(threads);
     }
 
-    /// Answers other servers until `stop` completes. Then ends their connections and drops all handlers, with what they hold.
+    /// Answers other servers until `stop` completes. Then ends their connections and drops all
+    /// handlers, with what they hold.
     pub async fn serve(&self, listener: TcpListener, stop: impl Future<Output = ()>) {
         tokio::select! {
             never = Arc::clone(&self.acceptor).run(listener) => match never {},
@@ -88,19 +105,28 @@ impl Peers {
         drop(handlers);
     }
 
-    /// Has `handler` answer `method`, given the id of the server that asks. Its future is dropped when that server gives up.
-    pub fn answer<Q, A, F>(&self, method: &Method<Q, A>, handler: impl Fn(u64, Q) -> F + Send + Sync + 'static)
-    where
+    /// Has `handler` answer `method`, given the id of the server that asks. Its future is dropped
+    /// when that server gives up.
+    pub fn answer<Q, A, F>(
+        &self,
+        method: &Method<Q, A>,
+        handler: impl Fn(u64, Q) -> F + Send + Sync + 'static,
+    ) where
         Q: DeserializeOwned + Send + 'static,
         A: Serialize + 'static,
         F: Future<Output = A> + Send + 'static,
     {
-        self.register(method, move |server, request, _| handler(server, request).map(|answer| (answer, None)));
+        self.register(method, move |server, request, _| {
+            handler(server, request).map(|answer| (answer, None))
+        });
     }
 
     /// Like [`answer`](Self::answer), with bytes after the request and after the answer.
-    pub fn answer_stream<Q, A, F>(&self, method: &Method<Q, A>, handler: impl Fn(u64, Q, ByteStream) -> F + Send + Sync + 'static)
-    where
+    pub fn answer_stream<Q, A, F>(
+        &self,
+        method: &Method<Q, A>,
+        handler: impl Fn(u64, Q, ByteStream) -> F + Send + Sync + 'static,
+    ) where
         Q: DeserializeOwned + Send + 'static,
         A: Serialize + 'static,
         F: Future<Output = (A, ByteStream)> + Send + 'static,
@@ -110,20 +136,26 @@ impl Peers {
         });
     }
 
-    /// Hands the connections of [`connect_mesh`](Self::connect_mesh) to `handler`. Its future is dropped when the other server's
-    /// certificate is no longer accepted.
+    /// Hands the connections of [`connect_mesh`](Self::connect_mesh) to `handler`. Its future is
+    /// dropped when the other server's certificate is no longer accepted.
     pub fn accept_mesh<F>(&self, handler: impl Fn(u64, PeerStream) -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.handlers().mesh = Some(Arc::new(move |server, stream| handler(server, stream).boxed()));
+        self.handlers().mesh =
+            Some(Arc::new(move |server, stream| handler(server, stream).boxed()));
     }
 
     /// Sends a request once and waits for the answer.
     ///
     /// # Errors
     /// When there is none within the method's time-out.
-    pub async fn call<Q, A>(&self, server: u64, method: &Method<Q, A>, request: &Q) -> Result<A, PeerError>
+    pub async fn call<Q, A>(
+        &self,
+        server: u64,
+        method: &Method<Q, A>,
+        request: &Q,
+    ) -> Result<A, PeerError>
     where
         Q: Serialize,
         A: DeserializeOwned,
@@ -131,7 +163,8 @@ impl Peers {
         Ok(self.send(server, method, wire::encode(request, None, method.bytes_max)).await?.0)
     }
 
-    /// Like [`call`](Self::call), with bytes after the request and after the answer. Both may flow at the same time.
+    /// Like [`call`](Self::call), with bytes after the request and after the answer. Both may flow
+    /// at the same time.
     ///
     /// # Errors
     /// When the answer does not begin within the method's time-out.
@@ -161,8 +194,11 @@ impl Peers {
         self.acceptor.handlers.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn register<Q, A, F>(&self, method: &Method<Q, A>, handler: impl Fn(u64, Q, ByteStream) -> F + Send + Sync + 'static)
-    where
+    fn register<Q, A, F>(
+        &self,
+        method: &Method<Q, A>,
+        handler: impl Fn(u64, Q, ByteStream) -> F + Send + Sync + 'static,
+    ) where
         Q: DeserializeOwned + Send + 'static,
         A: Serialize + 'static,
         F: Future<Output = (A, Option<ByteStream>)> + Send + 'static,
@@ -181,16 +217,32 @@ impl Peers {
 
     fn destination(&self, server: u64, protocol: &'static [u8]) -> Result<Destination, PeerError> {
         let address = self.addresses.borrow().get(&server).cloned();
-        let address = address.ok_or_else(|| PeerError::Unreachable { server, cause: "it is not a member".to_owned() })?;
-        let address = self.redirects.lock().unwrap_or_else(PoisonError::into_inner).get(&server).cloned().unwrap_or(address);
-        Ok(Destination { server, address, protocol, authenticator: Arc::clone(&self.acceptor.authenticator) })
+        let address = address.ok_or_else(|| PeerError::Unreachable {
+            server,
+            cause: "it is not a member".to_owned(),
+        })?;
+        let address = self
+            .redirects
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&server)
+            .cloned()
+            .unwrap_or(address);
+        Ok(Destination {
+            server,
+            address,
+            protocol,
+            authenticator: Arc::clone(&self.acceptor.authenticator),
+        })
     }
 
     fn connection(&self, server: u64, channel: Channel) -> Result<Connection, PeerError> {
         let protocol = if channel == Channel::Consensus { wire::CONSENSUS } else { wire::HTTP2 };
         let destination = self.destination(server, protocol)?;
         let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(open) = connections.get(&(server, channel)).filter(|open| open.is_usable(&destination.address)) {
+        if let Some(open) =
+            connections.get(&(server, channel)).filter(|open| open.is_usable(&destination.address))
+        {
             return Ok(open.clone());
         }
         let connection = Connection::open(destination, &self.acceptor.threads(protocol));
@@ -204,16 +256,22 @@ impl Peers {
         method: &Method<Q, A>,
         body: std::io::Result<Body>,
     ) -> Result<(A, ByteStream), PeerError> {
-        let broken = |error: &dyn std::error::Error| PeerError::Broken { server, cause: chain(error) };
-        let request = Request::post(format!("https://peer/{}", method.name)).body(body.map_err(|error| broken(&error))?);
+        let broken =
+            |error: &dyn std::error::Error| PeerError::Broken { server, cause: chain(error) };
+        let request = Request::post(format!("https://peer/{}", method.name))
+            .body(body.map_err(|error| broken(&error))?);
         let request = request.map_err(|error| broken(&error))?;
         let exchange = async {
             let mut sender = self.connection(server, method.channel)?.sender().await?;
-            let (head, body) = sender.send_request(request).await.map_err(|error| broken(&error))?.into_parts();
+            let (head, body) =
+                sender.send_request(request).await.map_err(|error| broken(&error))?.into_parts();
             if head.status == StatusCode::OK {
                 return wire::decode(body, method.bytes_max).await.map_err(|error| broken(&error));
             }
-            let reason = Limited::new(body, REASON_BYTES_MAX).collect().await.map_err(|error| broken(&*error))?;
+            let reason = Limited::new(body, REASON_BYTES_MAX)
+                .collect()
+                .await
+                .map_err(|error| broken(&*error))?;
             let reason = String::from_utf8_lossy(&reason.to_bytes()).into_owned();
             Err(match head.status {
                 StatusCode::FORBIDDEN => PeerError::Refused { server, reason },
@@ -221,6 +279,8 @@ impl Peers {
                 _ => PeerError::Broken { server, cause: reason },
             })
         };
-        tokio::time::timeout(method.timeout, exchange).await.unwrap_or(Err(PeerError::TimedOut { server, method: method.name }))
+        tokio::time::timeout(method.timeout, exchange)
+            .await
+            .unwrap_or(Err(PeerError::TimedOut { server, method: method.name }))
     }
 }

@@ -35,14 +35,24 @@ struct Keys {
 impl Network {
     /// Makes ports and certificates for `count` servers, none of which runs.
     pub fn new(count: u64) -> Self {
-        let by_server = (1..=count).map(|id| (id, rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap())).collect();
-        let listeners = (1..=count).map(|id| (id, TcpListener::bind("127.0.0.1:0").unwrap())).collect();
-        Self { keys: Arc::new(Keys { by_server, refused: Mutex::default() }), listeners, running: Mutex::default() }
+        let by_server = (1..=count)
+            .map(|id| (id, rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap()))
+            .collect();
+        let listeners =
+            (1..=count).map(|id| (id, TcpListener::bind("127.0.0.1:0").unwrap())).collect();
+        Self {
+            keys: Arc::new(Keys { by_server, refused: Mutex::default() }),
+            listeners,
+            running: Mutex::default(),
+        }
     }
 
     /// The address of each server.
     pub fn addresses(&self) -> BTreeMap<u64, String> {
-        self.listeners.iter().map(|(id, listener)| (*id, listener.local_addr().unwrap().to_string())).collect()
+        self.listeners
+            .iter()
+            .map(|(id, listener)| (*id, listener.local_addr().unwrap().to_string()))
+            .collect()
     }
 
     /// Starts server `id`, which knows all addresses and has no handlers.
@@ -53,7 +63,9 @@ impl Network {
         listener.set_nonblocking(true).unwrap();
         let (serving, stop) = (peers.clone(), CancellationToken::new());
         self.running.lock().unwrap().insert(id, stop.clone().drop_guard());
-        tokio::spawn(async move { serving.serve(listener.try_into().unwrap(), stop.cancelled_owned()).await });
+        tokio::spawn(async move {
+            serving.serve(listener.try_into().unwrap(), stop.cancelled_owned()).await
+        });
         peers
     }
 
@@ -87,9 +99,15 @@ struct Member {
 impl Member {
     fn parts(&self) -> (RootCertStore, Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(self.keys.by_server.values().map(|key| key.cert.der().clone()));
+        roots.add_parsable_certificates(
+            self.keys.by_server.values().map(|key| key.cert.der().clone()),
+        );
         let own = &self.keys.by_server[&self.id];
-        (roots, vec![own.cert.der().clone()], PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into()))
+        (
+            roots,
+            vec![own.cert.der().clone()],
+            PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into()),
+        )
     }
 }
 
@@ -97,19 +115,26 @@ impl Authenticator for Member {
     fn server_config(&self) -> ServerConfig {
         let (roots, chain, key) = self.parts();
         let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).build().unwrap();
-        ServerConfig::builder().with_client_cert_verifier(verifier).with_single_cert(chain, key).unwrap()
+        ServerConfig::builder()
+            .with_client_cert_verifier(verifier)
+            .with_single_cert(chain, key)
+            .unwrap()
     }
 
     fn client_config(&self) -> (ClientConfig, ServerName<'static>) {
         let (roots, chain, key) = self.parts();
         (
-            ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key).unwrap(),
+            ClientConfig::builder()
+                .with_root_certificates(roots)
+                .with_client_auth_cert(chain, key)
+                .unwrap(),
             NAME.try_into().unwrap(),
         )
     }
 
     fn identify(&self, chain: &[CertificateDer<'static>], _: IpAddr) -> Result<u64, String> {
-        let (other, _) = self.keys.by_server.iter().find(|(_, key)| *key.cert.der() == chain[0]).unwrap();
+        let (other, _) =
+            self.keys.by_server.iter().find(|(_, key)| *key.cert.der() == chain[0]).unwrap();
         if self.keys.refused.lock().unwrap().contains(&(self.id, *other)) {
             return Err(format!("server {other} was removed"));
         }

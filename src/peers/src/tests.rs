@@ -56,7 +56,8 @@ async fn bytes_flow_both_ways_and_a_failure_is_no_end() {
 #[tokio::test]
 async fn bulk_connection_that_consensus_opened_does_not_need_its_thread() {
     let (_network, first, _) = pair();
-    let consensus = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let consensus =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     first.set_consensus_threads(consensus.handle().clone());
     let (opener, (opening, opened)) = (first.clone(), tokio::sync::oneshot::channel());
     let (release, released) = std::sync::mpsc::sync_channel::<()>(1);
@@ -77,7 +78,11 @@ async fn bulk_connection_that_consensus_opened_does_not_need_its_thread() {
 async fn handler_that_hangs_times_out() {
     let (_network, first, second) = pair();
     second.answer(&ECHO, |_, ()| std::future::pending());
-    let error = first.stream(2, &ECHO.timeout(Duration::from_millis(200)), &(), no_bytes()).await.err().unwrap();
+    let error = first
+        .stream(2, &ECHO.timeout(Duration::from_millis(200)), &(), no_bytes())
+        .await
+        .err()
+        .unwrap();
     assert!(matches!(error, PeerError::TimedOut { .. }));
 }
 
@@ -87,7 +92,10 @@ async fn server_that_is_no_longer_accepted_is_cut_off_with_the_reason() {
     let ((), mut open) = first.stream(2, &ECHO, &(), stream::pending().boxed()).await.unwrap();
     network.refuse(2, 1);
     assert!(open.try_next().await.is_err());
-    assert_eq!(greet(&first, 2).await.unwrap_err().to_string(), "server 2 refuses this server: server 1 was removed");
+    assert_eq!(
+        greet(&first, 2).await.unwrap_err().to_string(),
+        "server 2 refuses this server: server 1 was removed"
+    );
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
-//! Requests and answers as bodies of HTTP/2: four bytes of length, a message in MessagePack, then any bytes. The protocol name of the TLS
-//! handshake says what a connection is for.
+//! Requests and answers as bodies of HTTP/2: four bytes of length, a message in MessagePack, then
+//! any bytes. The protocol name of the TLS handshake says what a connection is for.
 
 use std::{io, os::fd::AsFd as _, time::Duration};
 
@@ -29,31 +29,42 @@ pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
 /// Enough for all streams, so that readers that stall keep no other waiting.
 pub(crate) const CONNECTION_WINDOW: u32 = STREAMS_MAX * STREAM_WINDOW;
 
-/// Bytes that follow a request or an answer. An error on the sender's side is one on the reader's too.
+/// Bytes that follow a request or an answer. An error on the sender's side is one on the reader's
+/// too.
 pub type ByteStream = stream::BoxStream<'static, io::Result<Bytes>>;
 
 /// A connection with another server.
 pub type PeerStream = tokio_rustls::TlsStream<TcpStream>;
 
-pub(crate) type Body = Either<Full<Bytes>, StreamBody<stream::BoxStream<'static, io::Result<Frame<Bytes>>>>>;
+pub(crate) type Body =
+    Either<Full<Bytes>, StreamBody<stream::BoxStream<'static, io::Result<Frame<Bytes>>>>>;
 
 /// A stream without bytes.
 pub fn no_bytes() -> ByteStream {
     stream::empty().boxed()
 }
 
-pub(crate) fn encode(message: &impl Serialize, rest: Option<ByteStream>, bytes_max: usize) -> io::Result<Body> {
+pub(crate) fn encode(
+    message: &impl Serialize,
+    rest: Option<ByteStream>,
+    bytes_max: usize,
+) -> io::Result<Body> {
     let mut encoded = vec![0; 4];
     rmp_serde::encode::write_named(&mut encoded, message).map_err(io::Error::other)?;
     let length = within(encoded.len() - 4, bytes_max)? as u32;
     encoded[..4].copy_from_slice(&length.to_be_bytes());
     Ok(match rest {
         None => Either::Left(Full::from(encoded)),
-        Some(rest) => Either::Right(StreamBody::new(stream::iter([Ok(encoded.into())]).chain(rest).map_ok(Frame::data).boxed())),
+        Some(rest) => Either::Right(StreamBody::new(
+            stream::iter([Ok(encoded.into())]).chain(rest).map_ok(Frame::data).boxed(),
+        )),
     })
 }
 
-pub(crate) async fn decode<T: DeserializeOwned>(body: Incoming, bytes_max: usize) -> io::Result<(T, ByteStream)> {
+pub(crate) async fn decode<T: DeserializeOwned>(
+    body: Incoming,
+    bytes_max: usize,
+) -> io::Result<(T, ByteStream)> {
     let mut chunks = body.into_data_stream().map_err(io::Error::other);
     let mut received = BytesMut::new();
     loop {
@@ -71,18 +82,22 @@ pub(crate) async fn decode<T: DeserializeOwned>(body: Incoming, bytes_max: usize
 
 fn within(bytes: usize, bytes_max: usize) -> io::Result<usize> {
     if bytes > bytes_max {
-        return Err(io::Error::other(format!("a message has {bytes} bytes, and at most {bytes_max} are allowed")));
+        return Err(io::Error::other(format!(
+            "a message has {bytes} bytes, and at most {bytes_max} are allowed"
+        )));
     }
     Ok(bytes)
 }
 
-/// Returns a check that says who is on the other side of `stream` at the time at which it is called.
+/// Returns a check that says who is on the other side of `stream` at the time at which it is
+/// called.
 pub(crate) fn identifier<'a>(
     authenticator: &'a dyn Authenticator,
     stream: &PeerStream,
 ) -> io::Result<impl Fn() -> Result<u64, String> + use<'a>> {
     let (socket, tls) = stream.get_ref();
-    let (chain, address) = (tls.peer_certificates().unwrap_or_default().to_vec(), socket.peer_addr()?.ip());
+    let (chain, address) =
+        (tls.peer_certificates().unwrap_or_default().to_vec(), socket.peer_addr()?.ip());
     Ok(move || authenticator.identify(&chain, address))
 }
 

@@ -1,5 +1,5 @@
-//! What each target should run: targets grouped by release in each deployment, every release described once. Who is connected and what
-//! was sent to whom is not known here.
+//! What each target should run: targets grouped by release in each deployment, every release
+//! described once. Who is connected and what was sent to whom is not known here.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -22,7 +22,10 @@ use swell_model::{
     release::{Artifact, Release, release_key},
     rollout::{
         ChunkSets, Deployment, OpenRollout, Rollout, RolloutHead,
-        assignment::{self, DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion, assigned_sets},
+        assignment::{
+            self, DesiredChange, DesiredHasher, DesiredRelease, DesiredTarget, StateVersion,
+            assigned_sets,
+        },
     },
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
@@ -40,8 +43,8 @@ struct AssignedRelease {
 pub struct DesiredIdentity {
     /// [`DesiredTarget::hash`] of the state, which agents send too.
     pub hash: Digest,
-    /// A hash of each release with its ports, in the order of pipelines. Means nothing to other processes. Should two be the same by chance,
-    /// [`DesiredChange::complete`] notices.
+    /// A hash of each release with its ports, in the order of pipelines. Means nothing to other
+    /// processes. Should two be the same by chance, [`DesiredChange::complete`] notices.
     pub releases: Vec<u64>,
 }
 
@@ -64,7 +67,8 @@ impl Assigned<'_> {
     pub fn identity(&self) -> DesiredIdentity {
         let mut hasher = DesiredHasher::for_pipelines(self.releases.len());
         let hash = |&(pipeline, assigned): &(&PipelineName, &AssignedRelease)| {
-            let ports = assigned.release.ports_with(|service, port| self.pair(pipeline, service, port));
+            let ports =
+                assigned.release.ports_with(|service, port| self.pair(pipeline, service, port));
             let mut release = DefaultHasher::new();
             release.write(hasher.add(pipeline, &assigned.hash, ports));
             release.finish()
@@ -73,26 +77,34 @@ impl Assigned<'_> {
         DesiredIdentity { hash: hasher.finish(), releases }
     }
 
-    /// The desired state for an agent that has the releases which `known` identifies, and without these. `identity` is
-    /// [`Assigned::identity`].
+    /// The desired state for an agent that has the releases which `known` identifies, and without
+    /// these. `identity` is [`Assigned::identity`].
     pub fn since(&self, identity: &DesiredIdentity, known: &[u64]) -> DesiredChange {
         let (mut deployments, mut unchanged) = (BTreeMap::new(), Vec::with_capacity(known.len()));
         for (&(pipeline, assigned), release) in self.releases.iter().zip(&identity.releases) {
             if known.contains(release) {
                 unchanged.push(pipeline.clone());
             } else {
-                let release = assigned.release.with_ports(|service, port| self.pair(pipeline, service, port));
+                let release =
+                    assigned.release.with_ports(|service, port| self.pair(pipeline, service, port));
                 deployments.insert(pipeline.clone(), release);
             }
         }
         let (target, assigned_by) = (self.name.clone(), self.assigned_by.clone());
-        let desired = DesiredTarget { state_version: self.state_version, target, deployments, assigned_by };
+        let desired =
+            DesiredTarget { state_version: self.state_version, target, deployments, assigned_by };
         DesiredChange { desired, unchanged: BTreeSet::from_iter(unchanged), hash: identity.hash }
     }
 
     /// The pair that the target leases for an `auto` port.
-    fn pair(&self, pipeline: &PipelineName, service: &ServiceName, port: &PortName) -> Option<[u16; 2]> {
-        let place = find_leases(self.leases, (pipeline.as_str(), service.as_str(), port.as_str())).ok()?;
+    fn pair(
+        &self,
+        pipeline: &PipelineName,
+        service: &ServiceName,
+        port: &PortName,
+    ) -> Option<[u16; 2]> {
+        let place =
+            find_leases(self.leases, (pipeline.as_str(), service.as_str(), port.as_str())).ok()?;
         self.leases[place].pair(self.target)
     }
 }
@@ -101,7 +113,8 @@ impl Assigned<'_> {
 #[derive(Debug, Clone, PartialEq)]
 struct AssignedDeployment {
     record: Arc<Deployment>,
-    /// The environment's members by the release that they should run; who should run nothing is in none.
+    /// The environment's members by the release that they should run; who should run nothing is in
+    /// none.
     sets: BTreeMap<ReleaseId, RoaringBitmap>,
     /// `None`: its artifact is gone, so nobody can run it.
     releases: BTreeMap<ReleaseId, Option<Arc<AssignedRelease>>>,
@@ -127,7 +140,8 @@ pub struct Assignments {
     /// Number of the next rollout.
     next_rollout: u64,
     environments: BTreeMap<EnvironmentName, AssignedEnvironment>,
-    /// Rollouts that have not ended, and those that a deployment still names: of each, what says where its targets are.
+    /// Rollouts that have not ended, and those that a deployment still names: of each, what says
+    /// where its targets are.
     rollouts: BTreeMap<RolloutId, Rollout>,
     /// Names by target number.
     targets: Vec<Option<TargetName>>,
@@ -149,8 +163,12 @@ impl Assignments {
             next_rollout: cluster.next_rollout,
             ..Self::default()
         };
-        tables.for_each(Scan::all(), |target: Target| all.set_name(target.index, Some(target.info.name)))?;
-        tables.for_each(Scan::all(), |leases: PortLeases| all.leases.entry(leases.chunk).or_default().push(Arc::new(leases)))?;
+        tables.for_each(Scan::all(), |target: Target| {
+            all.set_name(target.index, Some(target.info.name))
+        })?;
+        tables.for_each(Scan::all(), |leases: PortLeases| {
+            all.leases.entry(leases.chunk).or_default().push(Arc::new(leases))
+        })?;
         tables.for_each(Scan::all(), |environment: Environment| {
             all.environments.entry(environment.name).or_default();
         })?;
@@ -162,7 +180,9 @@ impl Assignments {
             all.load_rollout(tables, id)?;
         }
         let mut deployments = Vec::new();
-        tables.for_each(Scan::all(), |deployment: Deployment| deployments.push(Arc::new(deployment)))?;
+        tables.for_each(Scan::all(), |deployment: Deployment| {
+            deployments.push(Arc::new(deployment))
+        })?;
         for record in deployments {
             if let Some(id) = record.rollout {
                 all.load_rollout(tables, id)?;
@@ -174,12 +194,17 @@ impl Assignments {
         Ok(all)
     }
 
-    /// Takes a batch in and returns the targets whose desired state may have changed. `tables` holds at least that batch; only releases
-    /// that no target was assigned before are read from it.
+    /// Takes a batch in and returns the targets whose desired state may have changed. `tables`
+    /// holds at least that batch; only releases that no target was assigned before are read from
+    /// it.
     ///
     /// # Errors
     /// When state cannot be read. The projection must then be built anew.
-    pub fn update<T: ReadTables>(&mut self, batch: &AppliedBatch, tables: &T) -> Result<RoaringBitmap, TablesError> {
+    pub fn update<T: ReadTables>(
+        &mut self,
+        batch: &AppliedBatch,
+        tables: &T,
+    ) -> Result<RoaringBitmap, TablesError> {
         let mut changed = RoaringBitmap::new();
         let mut stale = BTreeSet::new();
         for change in &batch.changes {
@@ -189,8 +214,10 @@ impl Assignments {
             changed |= self.assign(tables, key)?;
         }
         if !stale.is_empty() {
-            let deployments = self.environments.values().flat_map(|environment| environment.deployments.values());
-            let named: BTreeSet<RolloutId> = deployments.filter_map(|deployment| deployment.record.rollout).collect();
+            let deployments =
+                self.environments.values().flat_map(|environment| environment.deployments.values());
+            let named: BTreeSet<RolloutId> =
+                deployments.filter_map(|deployment| deployment.record.rollout).collect();
             self.rollouts.retain(|id, rollout| !rollout.state.is_end() || named.contains(id));
         }
         self.state_version.index = batch.index;
@@ -207,12 +234,14 @@ impl Assignments {
         self.state_version.index = index;
     }
 
-    /// What is assigned to a target; `None`: there is no such target. Of two environments with one pipeline, which the rules refuse, the
-    /// first by name counts.
+    /// What is assigned to a target; `None`: there is no such target. Of two environments with one
+    /// pipeline, which the rules refuse, the first by name counts.
     pub fn of(&self, target: u32) -> Option<Assigned<'_>> {
         let name = self.targets.get(target as usize)?.as_ref()?;
         let (mut releases, mut assigned_by) = (Vec::new(), BTreeMap::new());
-        for environment in self.environments.values().filter(|environment| environment.members.contains(target)) {
+        for environment in
+            self.environments.values().filter(|environment| environment.members.contains(target))
+        {
             let is_first = releases.is_empty();
             releases.reserve(environment.deployments.len());
             for (pipeline, deployment) in &environment.deployments {
@@ -228,13 +257,27 @@ impl Assignments {
             }
         }
         let leases = self.leases.get(&chunk_of(target)).map_or(&[][..], Vec::as_slice);
-        Some(Assigned { state_version: self.state_version, target, name, releases, leases, assigned_by })
+        Some(Assigned {
+            state_version: self.state_version,
+            target,
+            name,
+            releases,
+            leases,
+            assigned_by,
+        })
     }
 
-    /// The pipelines on which the agent of `target` reports: those that it should run, and those whose rollouts wait for its answer.
+    /// The pipelines on which the agent of `target` reports: those that it should run, and those
+    /// whose rollouts wait for its answer.
     pub fn pipelines(&self, target: u32) -> BTreeSet<PipelineName> {
-        let Some(Assigned { releases, assigned_by, .. }) = self.of(target) else { return BTreeSet::new() };
-        releases.into_iter().map(|(pipeline, _)| pipeline.clone()).chain(assigned_by.into_keys()).collect()
+        let Some(Assigned { releases, assigned_by, .. }) = self.of(target) else {
+            return BTreeSet::new();
+        };
+        releases
+            .into_iter()
+            .map(|(pipeline, _)| pipeline.clone())
+            .chain(assigned_by.into_keys())
+            .collect()
     }
 
     /// Whether there is, or ever was, a rollout with this id.
@@ -253,10 +296,16 @@ impl Assignments {
     }
 
     /// Takes in one record. Deployments that must be assigned anew become `stale`.
-    fn take(&mut self, change: &Change, changed: &mut RoaringBitmap, stale: &mut BTreeSet<DeploymentKey>) {
+    fn take(
+        &mut self,
+        change: &Change,
+        changed: &mut RoaringBitmap,
+        stale: &mut BTreeSet<DeploymentKey>,
+    ) {
         match change {
             Change::Cluster(cluster) => {
-                (self.state_version.cluster, self.next_rollout) = (cluster.generation, cluster.next_rollout)
+                (self.state_version.cluster, self.next_rollout) =
+                    (cluster.generation, cluster.next_rollout)
             }
             Change::Target(target) => {
                 self.set_name(target.index, Some(target.info.name.clone()));
@@ -266,7 +315,13 @@ impl Assignments {
                 self.environments.entry(record.name.clone()).or_default();
             }
             Change::EnvironmentMembers(record) => {
-                self.set_members(&record.environment, record.chunk, &record.targets, changed, stale);
+                self.set_members(
+                    &record.environment,
+                    record.chunk,
+                    &record.targets,
+                    changed,
+                    stale,
+                );
             }
             Change::Deployment(record) => {
                 stale.insert((record.environment.clone(), record.pipeline.clone()));
@@ -284,7 +339,9 @@ impl Assignments {
                     stale.insert((rollout.environment.clone(), rollout.pipeline.clone()));
                 }
             }
-            Change::RolloutTargets(targets) => self.set_steps(targets.rollout, targets.chunk, &targets.sets, changed, stale),
+            Change::RolloutTargets(targets) => {
+                self.set_steps(targets.rollout, targets.chunk, &targets.sets, changed, stale)
+            }
             Change::PortLeases(leases) => {
                 let kept = self.leases.entry(leases.chunk).or_default();
                 let moved = match find_leases(kept, lease_order(leases)) {
@@ -301,14 +358,23 @@ impl Assignments {
             }
             Change::Release(release) => self.forget_release(|kept, _| *kept == release.id, stale),
             Change::Artifact(artifact) => {
-                self.forget_release(|_, known| known.is_none_or(|known| known.artifact == artifact.digest), stale);
+                self.forget_release(
+                    |_, known| known.is_none_or(|known| known.artifact == artifact.digest),
+                    stale,
+                );
             }
             Change::Removed(table, key) => self.remove(*table, key, changed, stale),
             _ => {}
         }
     }
 
-    fn remove(&mut self, table: Table, key: &Key, changed: &mut RoaringBitmap, stale: &mut BTreeSet<DeploymentKey>) {
+    fn remove(
+        &mut self,
+        table: Table,
+        key: &Key,
+        changed: &mut RoaringBitmap,
+        stale: &mut BTreeSet<DeploymentKey>,
+    ) {
         match (table, key.0.as_slice()) {
             (Table::Targets, [KeyPart::Number(target)]) => {
                 self.set_name(*target as u32, None);
@@ -316,11 +382,17 @@ impl Assignments {
             }
             (
                 Table::PortLeases,
-                [KeyPart::Number(chunk), KeyPart::Text(pipeline), KeyPart::Text(service), KeyPart::Text(port)],
+                [
+                    KeyPart::Number(chunk),
+                    KeyPart::Text(pipeline),
+                    KeyPart::Text(service),
+                    KeyPart::Text(port),
+                ],
             ) => {
                 let Entry::Occupied(mut kept) = self.leases.entry(*chunk as u32) else { return };
                 if let Ok(place) = find_leases(kept.get(), (pipeline, service, port)) {
-                    *changed |= kept.get_mut().remove(place).first_ports.targets().bitmap(*chunk as u32);
+                    *changed |=
+                        kept.get_mut().remove(place).first_ports.targets().bitmap(*chunk as u32);
                 }
                 if kept.get().is_empty() {
                     kept.remove();
@@ -332,28 +404,47 @@ impl Assignments {
                 }
             }
             (Table::RolloutTargets, [KeyPart::Number(rollout), KeyPart::Number(chunk)]) => {
-                self.set_steps(RolloutId(*rollout), *chunk as u32, &ChunkSets::default(), changed, stale);
+                self.set_steps(
+                    RolloutId(*rollout),
+                    *chunk as u32,
+                    &ChunkSets::default(),
+                    changed,
+                    stale,
+                );
             }
             (Table::Environments, [KeyPart::Text(name)]) => {
-                let gone = name.parse().ok().and_then(|name: EnvironmentName| self.environments.remove(&name));
+                let gone = name
+                    .parse()
+                    .ok()
+                    .and_then(|name: EnvironmentName| self.environments.remove(&name));
                 *changed |= gone.map(|gone| gone.members).unwrap_or_default();
             }
             (Table::Deployments, [KeyPart::Text(environment), KeyPart::Text(pipeline)]) => {
-                let (Ok(environment), Ok(pipeline)) = (environment.parse(), pipeline.parse()) else { return };
-                let place: Option<&mut AssignedEnvironment> = self.environments.get_mut(&environment);
+                let (Ok(environment), Ok(pipeline)) = (environment.parse(), pipeline.parse())
+                else {
+                    return;
+                };
+                let place: Option<&mut AssignedEnvironment> =
+                    self.environments.get_mut(&environment);
                 let gone = place.and_then(|place| place.deployments.remove(&pipeline));
-                gone.iter().flat_map(|gone| gone.sets.values()).for_each(|targets| *changed |= targets);
+                gone.iter()
+                    .flat_map(|gone| gone.sets.values())
+                    .for_each(|targets| *changed |= targets);
             }
             (Table::Artifacts, [KeyPart::Text(digest)]) => {
                 let Ok(digest) = digest.parse::<Digest>() else { return };
                 // Who lacked its artifact before lacks it still.
-                self.forget_release(|_, known| known.is_some_and(|known| known.artifact == digest), stale);
+                self.forget_release(
+                    |_, known| known.is_some_and(|known| known.artifact == digest),
+                    stale,
+                );
             }
             _ => {}
         }
     }
 
-    /// Replaces one chunk of the sets that say which step of a rollout a target is to answer. Its other sets assign nothing.
+    /// Replaces one chunk of the sets that say which step of a rollout a target is to answer. Its
+    /// other sets assign nothing.
     fn set_steps(
         &mut self,
         id: RolloutId,
@@ -386,7 +477,9 @@ impl Assignments {
         let moved = members.replace_in(chunk, &mut environment.members);
         if !moved.is_empty() {
             *changed |= moved;
-            stale.extend(environment.deployments.keys().map(|pipeline| (name.clone(), pipeline.clone())));
+            stale.extend(
+                environment.deployments.keys().map(|pipeline| (name.clone(), pipeline.clone())),
+            );
         }
     }
 
@@ -401,7 +494,11 @@ impl Assignments {
         }
     }
 
-    fn load_rollout<T: ReadTables>(&mut self, tables: &T, id: RolloutId) -> Result<(), TablesError> {
+    fn load_rollout<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        id: RolloutId,
+    ) -> Result<(), TablesError> {
         if !self.rollouts.contains_key(&id)
             && let Some(rollout) = Rollout::load(tables, id)?
         {
@@ -425,12 +522,14 @@ impl Assignments {
             }
             Entry::Occupied(mut known) => {
                 let known = known.get_mut();
-                // An ended one is forgotten, and a plan that begins says what its targets were assigned before.
+                // An ended one is forgotten, and a plan that begins says what its targets were
+                // assigned before.
                 if known.state != head.state {
                     stale.insert(key);
                 }
                 if known.before.is_empty() {
-                    let empty = |release: &Option<ReleaseId>| (release.clone(), RoaringBitmap::new());
+                    let empty =
+                        |release: &Option<ReleaseId>| (release.clone(), RoaringBitmap::new());
                     known.before = head.before_releases.iter().map(empty).collect();
                 }
                 known.head = head;
@@ -444,7 +543,11 @@ impl Assignments {
         match environment.deployments.entry(record.pipeline.clone()) {
             Entry::Occupied(mut kept) => kept.get_mut().record = record,
             Entry::Vacant(new) => {
-                new.insert(AssignedDeployment { record, sets: BTreeMap::new(), releases: BTreeMap::new() });
+                new.insert(AssignedDeployment {
+                    record,
+                    sets: BTreeMap::new(),
+                    releases: BTreeMap::new(),
+                });
             }
         }
     }
@@ -458,8 +561,11 @@ impl Assignments {
         for (environment, place) in &mut self.environments {
             for (pipeline, deployment) in &mut place.deployments {
                 let before = deployment.releases.len();
-                let description = |known: &Option<Arc<AssignedRelease>>| known.as_ref().map(Arc::clone);
-                deployment.releases.retain(|id, known| !is_it(id, description(known).as_ref().map(|known| &known.release)));
+                let description =
+                    |known: &Option<Arc<AssignedRelease>>| known.as_ref().map(Arc::clone);
+                deployment.releases.retain(|id, known| {
+                    !is_it(id, description(known).as_ref().map(|known| &known.release))
+                });
                 if deployment.releases.len() != before {
                     stale.insert((environment.clone(), pipeline.clone()));
                 }
@@ -473,25 +579,41 @@ impl Assignments {
         tables: &T,
         (environment_name, pipeline): &DeploymentKey,
     ) -> Result<RoaringBitmap, TablesError> {
-        let Some(environment) = self.environments.get_mut(environment_name) else { return Ok(RoaringBitmap::new()) };
-        let Some(deployment) = environment.deployments.get_mut(pipeline) else { return Ok(RoaringBitmap::new()) };
+        let Some(environment) = self.environments.get_mut(environment_name) else {
+            return Ok(RoaringBitmap::new());
+        };
+        let Some(deployment) = environment.deployments.get_mut(pipeline) else {
+            return Ok(RoaringBitmap::new());
+        };
         let rollout = deployment.record.rollout.and_then(|id| self.rollouts.get(&id));
         let sets = assigned_sets(&deployment.record, rollout, &environment.members);
         let mut changed = RoaringBitmap::new();
         for (release, targets) in &sets {
-            changed |= deployment.sets.get(release).map_or_else(|| targets.clone(), |before| before ^ targets);
-            let added = (&deployment.record.beside(release), &deployment.record.chosen, deployment.record.is_healing());
+            changed |= deployment
+                .sets
+                .get(release)
+                .map_or_else(|| targets.clone(), |before| before ^ targets);
+            let added = (
+                &deployment.record.beside(release),
+                &deployment.record.chosen,
+                deployment.record.is_healing(),
+            );
             let is_outdated = |known: &Option<Arc<AssignedRelease>>| {
-                known
-                    .as_ref()
-                    .is_some_and(|known| (&known.release.beside, &known.release.chosen, known.release.is_healing) != added)
+                known.as_ref().is_some_and(|known| {
+                    (&known.release.beside, &known.release.chosen, known.release.is_healing)
+                        != added
+                })
             };
             if deployment.releases.get(release).is_none_or(is_outdated) {
                 changed |= targets;
-                deployment.releases.insert(release.clone(), describe(tables, &deployment.record, release)?);
+                deployment
+                    .releases
+                    .insert(release.clone(), describe(tables, &deployment.record, release)?);
             }
         }
-        for (_, targets) in deployment.sets.iter().filter(|(release, _)| !sets.contains_key(release)) {
+        for (_, targets) in
+            deployment.sets.iter().filter(|(release, _)| !sets.contains_key(release))
+        {
             changed |= targets;
         }
         deployment.releases.retain(|release, _| sets.contains_key(release));
@@ -516,8 +638,11 @@ fn describe<T: ReadTables>(
     id: &ReleaseId,
 ) -> Result<Option<Arc<AssignedRelease>>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(None) };
-    let Some(artifact) = tables.get::<Artifact>(&key(release.artifact.hex().as_str()))? else { return Ok(None) };
-    let release = DesiredRelease::new(&deployment.environment, &release, &artifact).as_in(deployment);
+    let Some(artifact) = tables.get::<Artifact>(&key(release.artifact.hex().as_str()))? else {
+        return Ok(None);
+    };
+    let release =
+        DesiredRelease::new(&deployment.environment, &release, &artifact).as_in(deployment);
     let hash = release.shared_hash();
     Ok(Some(Arc::new(AssignedRelease { release, hash })))
 }

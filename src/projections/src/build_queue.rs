@@ -1,4 +1,5 @@
-//! The build queue, and what runners and pipelines have at work: what the scheduler decides on, without reading ended builds.
+//! The build queue, and what runners and pipelines have at work: what the scheduler decides on,
+//! without reading ended builds.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -92,16 +93,28 @@ impl BuildQueue {
     }
 
     /// What the scheduler decides on; `is_connected` says which of the registered runners count.
-    pub fn scheduler_input(&self, at: Timestamp, is_connected: impl Fn(&RunnerName) -> bool) -> SchedulerInput {
+    pub fn scheduler_input(
+        &self,
+        at: Timestamp,
+        is_connected: impl Fn(&RunnerName) -> bool,
+    ) -> SchedulerInput {
         let usage = |queued: &QueuedBuild| {
             let running = self.running_by_pipeline.get(&queued.pipeline).copied().unwrap_or(0);
             Some((
                 queued.pipeline.clone(),
-                PipelineUsage { pipeline: Arc::clone(self.pipelines.get(&queued.pipeline)?), running },
+                PipelineUsage {
+                    pipeline: Arc::clone(self.pipelines.get(&queued.pipeline)?),
+                    running,
+                },
             ))
         };
         let capacity = |runner: &Arc<Runner>| {
-            let left = self.reserved.get(&runner.name).copied().unwrap_or_default().left_of(runner.resources);
+            let left = self
+                .reserved
+                .get(&runner.name)
+                .copied()
+                .unwrap_or_default()
+                .left_of(runner.resources);
             RunnerCapacity::new(Arc::clone(runner), left)
         };
         SchedulerInput {
@@ -119,7 +132,10 @@ impl BuildQueue {
 
     /// The registered runners that belong to pools, or take only one build.
     pub fn pooled_runners(&self) -> impl Iterator<Item = &RunnerName> {
-        self.runners.values().filter(|runner| runner.is_pooled || runner.once.is_some()).map(|runner| &runner.name)
+        self.runners
+            .values()
+            .filter(|runner| runner.is_pooled || runner.once.is_some())
+            .map(|runner| &runner.name)
     }
 
     /// Takes in one build; says whether the queue or what is at work is another.
@@ -134,13 +150,16 @@ impl BuildQueue {
         }
         if let Some(attempt) = build.live_attempt() {
             let (pipeline, runner) = (build.pipeline.clone(), attempt.runner.clone());
-            let running = Running { pipeline, runner, attempt: attempt.number, resources: build.resources };
+            let running =
+                Running { pipeline, runner, attempt: attempt.number, resources: build.resources };
             self.count(&running, true);
             let is_same = was_running.as_ref() == Some(&running);
             self.running.insert(build.id, running);
             return !is_same;
         }
-        let Some(queued) = QueuedBuild::of(build) else { return was_queued.is_some() || was_running.is_some() };
+        let Some(queued) = QueuedBuild::of(build) else {
+            return was_queued.is_some() || was_running.is_some();
+        };
         let is_same = was_queued.as_ref() == Some(&queued);
         self.queue.insert(build.id, queued);
         !is_same
@@ -191,6 +210,7 @@ impl BuildQueue {
 impl Reserved {
     fn left_of(self, total: Resources) -> Resources {
         let cpu_millis = u32::try_from(self.cpu_millis).unwrap_or(u32::MAX);
-        total.less(Resources { cpu_millis, memory: swell_model::units::ByteSize(self.memory_bytes) })
+        total
+            .less(Resources { cpu_millis, memory: swell_model::units::ByteSize(self.memory_bytes) })
     }
 }

@@ -1,6 +1,8 @@
-//! Which artifacts each target fetches for running rollouts, and from which neighbors and caches. Knows nothing of what was sent to whom.
+//! Which artifacts each target fetches for running rollouts, and from which neighbors and caches.
+//! Knows nothing of what was sent to whom.
 //!
-//! Only connected targets are neighbors or caches. So a target that died or was revoked leaves all lists when its session ends.
+//! Only connected targets are neighbors or caches. So a target that died or was revoked leaves all
+//! lists when its session ends.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -14,8 +16,8 @@ use swell_model::{
     change::{AppliedBatch, Change},
     digest::Digest,
     distribution::{
-        ArtifactRef, DistributionPlan, Neighborhood, Participant, Peer, PlannedArtifact, Swarm, fetch_role, is_fetched_by_all,
-        stall_spread_ms,
+        ArtifactRef, DistributionPlan, Neighborhood, Participant, Peer, PlannedArtifact, Swarm,
+        fetch_role, is_fetched_by_all, stall_spread_ms,
     },
     fleet::{Target, is_cache},
     ids::{EnvironmentName, RolloutId},
@@ -81,8 +83,8 @@ impl Distribution {
         Ok(all)
     }
 
-    /// Takes in a batch, by which the presence of the targets `moved` changed. Returns the targets whose plans may have changed, apart
-    /// from those whose assignments changed too.
+    /// Takes in a batch, by which the presence of the targets `moved` changed. Returns the targets
+    /// whose plans may have changed, apart from those whose assignments changed too.
     ///
     /// # Errors
     /// When state cannot be read. The projection must then be built again.
@@ -104,7 +106,9 @@ impl Distribution {
                 }
                 Change::Environment(_)
                 | Change::EnvironmentMembers(_)
-                | Change::Removed(Table::Environments | Table::EnvironmentMembers, _) => have_members_changed = true,
+                | Change::Removed(Table::Environments | Table::EnvironmentMembers, _) => {
+                    have_members_changed = true
+                }
                 _ => {}
             }
         }
@@ -120,15 +124,25 @@ impl Distribution {
         Ok(changed)
     }
 
-    /// The plan of `target`, which need not count as connected yet. None if its agent has no peer key.
+    /// The plan of `target`, which need not count as connected yet. None if its agent has no peer
+    /// key.
     pub fn plan(&self, target: u32, fleet: Fleet<'_>) -> Option<DistributionPlan> {
         let info = &fleet.targets.get(target)?.info;
         info.peer?;
         let peer = |other: u32| Peer::of(self.present.get(&other)?);
-        let caches = self.regions.get(&info.region).into_iter().flat_map(|region| &region.caches).filter_map(peer).collect();
+        let caches = self
+            .regions
+            .get(&info.region)
+            .into_iter()
+            .flat_map(|region| &region.caches)
+            .filter_map(peer)
+            .collect();
         let swarm = |environment: &Environment| {
             let listens = info.peer.is_some_and(|peer| peer.port.is_some());
-            let zone = environment.zones.get(&(info.region.clone(), info.zone.clone())).filter(|_| listens);
+            let zone = environment
+                .zones
+                .get(&(info.region.clone(), info.zone.clone()))
+                .filter(|_| listens);
             let neighbors = zone.map(|zone| zone.neighbors(target)).unwrap_or_default();
             let planned = |(id, fetching): (&RolloutId, &Fetching)| {
                 let rollout = fleet.assignments.rollouts().get(id)?;
@@ -147,21 +161,30 @@ impl Distribution {
                 };
                 Some(fetching.artifacts.iter().map(planned).collect::<Vec<_>>())
             };
-            let artifacts: Vec<PlannedArtifact> = environment.rollouts.iter().filter_map(planned).flatten().collect();
+            let artifacts: Vec<PlannedArtifact> =
+                environment.rollouts.iter().filter_map(planned).flatten().collect();
             (!artifacts.is_empty()).then(|| Swarm {
                 neighbors: neighbors.iter().copied().filter_map(peer).collect(),
                 stall_spread_ms: stall_spread_ms(zone.map_or(0, Neighborhood::size)),
                 artifacts,
             })
         };
-        let is_concerned = |environment: &&Environment| !environment.rollouts.is_empty() && environment.members.contains(target);
-        Some(DistributionPlan { caches, swarms: self.environments.values().filter(is_concerned).filter_map(swarm).collect() })
+        let is_concerned = |environment: &&Environment| {
+            !environment.rollouts.is_empty() && environment.members.contains(target)
+        };
+        Some(DistributionPlan {
+            caches,
+            swarms: self.environments.values().filter(is_concerned).filter_map(swarm).collect(),
+        })
     }
 
     /// The rollouts whose artifacts all targets fetch now, each with those targets.
     pub fn fetched_by_all(&self) -> impl Iterator<Item = (RolloutId, &RoaringBitmap)> {
         self.environments.values().flat_map(|Environment { members, rollouts, .. }| {
-            rollouts.iter().filter(|(_, fetching)| fetching.is_for_all).map(move |(id, _)| (*id, members))
+            rollouts
+                .iter()
+                .filter(|(_, fetching)| fetching.is_for_all)
+                .map(move |(id, _)| (*id, members))
         })
     }
 
@@ -169,7 +192,9 @@ impl Distribution {
     fn follow_targets(&mut self, moved: &RoaringBitmap, fleet: Fleet<'_>) -> RoaringBitmap {
         let mut changed = RoaringBitmap::new();
         for environment in self.environments.values_mut() {
-            for target in (&environment.placed & moved).iter().filter_map(|target| self.present.get(&target)) {
+            for target in
+                (&environment.placed & moved).iter().filter_map(|target| self.present.get(&target))
+            {
                 environment.place(target, false, &mut changed);
             }
         }
@@ -177,7 +202,9 @@ impl Distribution {
             if let Some(before) = self.present.remove(&index) {
                 self.set_present(&before, false, &mut changed);
             }
-            let is_present = |target: &&Arc<Target>| target.info.peer.is_some() && fleet.connected.contains(index);
+            let is_present = |target: &&Arc<Target>| {
+                target.info.peer.is_some() && fleet.connected.contains(index)
+            };
             if let Some(target) = fleet.targets.get(index).filter(is_present) {
                 self.set_present(target, true, &mut changed);
                 self.present.insert(index, Arc::clone(target));
@@ -187,8 +214,9 @@ impl Distribution {
         for (name, members) in fleet.assignments.environments() {
             let mut environment = before.remove(name).unwrap_or_default();
             environment.members.clone_from(members);
-            for target in
-                ((members & &self.listening) ^ &environment.placed).iter().filter_map(|target| self.present.get(&target))
+            for target in ((members & &self.listening) ^ &environment.placed)
+                .iter()
+                .filter_map(|target| self.present.get(&target))
             {
                 environment.place(target, members.contains(target.index), &mut changed);
             }
@@ -198,8 +226,9 @@ impl Distribution {
     }
 
     fn set_present(&mut self, target: &Target, is_present: bool, changed: &mut RoaringBitmap) {
-        let set =
-            |targets: &mut RoaringBitmap| if is_present { targets.insert(target.index) } else { targets.remove(target.index) };
+        let set = |targets: &mut RoaringBitmap| {
+            if is_present { targets.insert(target.index) } else { targets.remove(target.index) }
+        };
         let region = self.regions.entry(target.info.region.clone()).or_default();
         set(&mut region.targets);
         if target.info.peer.is_some_and(|peer| peer.port.is_some()) {
@@ -216,24 +245,36 @@ impl Distribution {
         }
     }
 
-    fn follow_rollout<T: ReadTables>(&mut self, tables: &T, rollout: &RolloutHead) -> Result<RoaringBitmap, TablesError> {
-        let Some(environment) = self.environments.get_mut(&rollout.environment) else { return Ok(RoaringBitmap::new()) };
+    fn follow_rollout<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        rollout: &RolloutHead,
+    ) -> Result<RoaringBitmap, TablesError> {
+        let Some(environment) = self.environments.get_mut(&rollout.environment) else {
+            return Ok(RoaringBitmap::new());
+        };
         let before = environment.rollouts.remove(&rollout.id);
         let artifacts = match &before {
             _ if !rollout.state.is_forward() => None,
             Some(before) => Some(before.artifacts.clone()),
             None => artifacts_of(tables, rollout)?,
         };
-        let after = artifacts.map(|artifacts| Fetching { artifacts, is_for_all: is_fetched_by_all(rollout) });
+        let after = artifacts
+            .map(|artifacts| Fetching { artifacts, is_for_all: is_fetched_by_all(rollout) });
         environment.rollouts.extend(after.clone().map(|after| (rollout.id, after)));
         // At the start only the first wave is concerned, and its assignments change.
         let is_start = before.is_none() && after.as_ref().is_some_and(|after| !after.is_for_all);
-        Ok(if before == after || is_start { RoaringBitmap::new() } else { environment.members.clone() })
+        Ok(if before == after || is_start {
+            RoaringBitmap::new()
+        } else {
+            environment.members.clone()
+        })
     }
 }
 
 impl Environment {
-    /// Puts `target` into its zone or takes it out, and adds the targets whose plans that changes to `changed`.
+    /// Puts `target` into its zone or takes it out, and adds the targets whose plans that changes
+    /// to `changed`.
     fn place(&mut self, target: &Target, is_placed: bool, changed: &mut RoaringBitmap) {
         let name = (target.info.region.clone(), target.info.zone.clone());
         let zone = self.zones.entry(name.clone()).or_default();
@@ -257,8 +298,15 @@ impl Environment {
     }
 }
 
-fn artifacts_of<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Option<Vec<ArtifactRef>>, TablesError> {
-    let Some(release) = tables.get::<Release>(&release_key(&rollout.release))? else { return Ok(None) };
-    let find = |digest: Digest| Ok(tables.get::<Artifact>(&key(digest.hex().as_str()))?.as_ref().map(ArtifactRef::from));
+fn artifacts_of<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+) -> Result<Option<Vec<ArtifactRef>>, TablesError> {
+    let Some(release) = tables.get::<Release>(&release_key(&rollout.release))? else {
+        return Ok(None);
+    };
+    let find = |digest: Digest| {
+        Ok(tables.get::<Artifact>(&key(digest.hex().as_str()))?.as_ref().map(ArtifactRef::from))
+    };
     release.artifacts().into_iter().map(find).collect()
 }

@@ -1,5 +1,5 @@
-//! The newest events, each encoded once for all streams, with an index by subject. Bounded; who asks for older ones reads them from the
-//! database.
+//! The newest events, each encoded once for all streams, with an index by subject. Bounded; who
+//! asks for older ones reads them from the database.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -44,10 +44,25 @@ pub struct EventTail {
 }
 
 impl EventTail {
-    /// An empty tail that begins after `last`, the newest event so far. `encode` gives the form that streams send.
-    pub fn new(last: EventSeq, events_max: usize, bytes_max: usize, encode: fn(&Event) -> Vec<u8>) -> Self {
+    /// An empty tail that begins after `last`, the newest event so far. `encode` gives the form
+    /// that streams send.
+    pub fn new(
+        last: EventSeq,
+        events_max: usize,
+        bytes_max: usize,
+        encode: fn(&Event) -> Vec<u8>,
+    ) -> Self {
         let (events, by_subject) = (VecDeque::new(), HashMap::new());
-        Self { encode, events_max, bytes_max, events, bytes: 0, first: 0, by_subject, dropped_up_to: last }
+        Self {
+            encode,
+            events_max,
+            bytes_max,
+            events,
+            bytes: 0,
+            first: 0,
+            by_subject,
+            dropped_up_to: last,
+        }
     }
 
     /// Takes a batch in and drops the oldest events beyond the bounds.

@@ -46,11 +46,16 @@ impl Flags {
         Ok(flags)
     }
 
-    /// Follows `batch`, and returns the targets that may lack flags now. `tables` is at least as new as the batch.
+    /// Follows `batch`, and returns the targets that may lack flags now. `tables` is at least as
+    /// new as the batch.
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn update<T: ReadTables>(&mut self, batch: &AppliedBatch, tables: &T) -> Result<RoaringBitmap, TablesError> {
+    pub fn update<T: ReadTables>(
+        &mut self,
+        batch: &AppliedBatch,
+        tables: &T,
+    ) -> Result<RoaringBitmap, TablesError> {
         let (mut edited, mut moved) = (BTreeSet::new(), BTreeSet::new());
         for change in &batch.changes {
             match change {
@@ -60,9 +65,9 @@ impl Flags {
                 }
                 Change::EnvironmentMembers(chunk) => drop(moved.insert(chunk.environment.as_str())),
                 Change::Removed(Table::EnvironmentMembers, key) => {
-                    moved.extend(
-                        key.0.iter().filter_map(|part| if let KeyPart::Text(name) = part { Some(name.as_str()) } else { None }),
-                    );
+                    moved.extend(key.0.iter().filter_map(|part| {
+                        if let KeyPart::Text(name) = part { Some(name.as_str()) } else { None }
+                    }));
                 }
                 _ => {}
             }
@@ -72,7 +77,11 @@ impl Flags {
             let is_edited = edited.contains(name.as_str());
             if is_edited || moved.contains(name.as_str()) {
                 let before = std::mem::replace(&mut environment.members, members(tables, name)?);
-                concerned |= if is_edited { environment.members.clone() } else { &environment.members - before };
+                concerned |= if is_edited {
+                    environment.members.clone()
+                } else {
+                    &environment.members - before
+                };
             }
         }
         Ok(concerned)
@@ -81,10 +90,14 @@ impl Flags {
     /// The flags of `target` that changed since `sent`, which is brought up to date.
     pub fn unsent(&self, target: u32, sent: &mut SentFlags) -> Vec<Arc<FlagValues>> {
         let mut unsent = Vec::new();
-        for (name, environment) in self.environments.iter().filter(|(_, environment)| environment.members.contains(target)) {
+        for (name, environment) in
+            self.environments.iter().filter(|(_, environment)| environment.members.contains(target))
+        {
             let since = sent.insert(name.clone(), environment.revision).unwrap_or(0);
             if since < environment.revision {
-                unsent.extend(environment.sets.values().filter(|values| values.revision > since).cloned());
+                unsent.extend(
+                    environment.sets.values().filter(|values| values.revision > since).cloned(),
+                );
             }
         }
         unsent

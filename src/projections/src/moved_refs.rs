@@ -1,4 +1,5 @@
-//! Which refs of hosted repositories moved lately, so that a push costs no pipeline a look at all refs. Knows nothing of pipelines.
+//! Which refs of hosted repositories moved lately, so that a push costs no pipeline a look at all
+//! refs. Knows nothing of pipelines.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +43,10 @@ impl MovedRefs {
         let mut moved = BTreeMap::new();
         tables.for_each(Scan::all(), |repository: Repository| {
             let revision = repository.revision;
-            moved.insert(repository.name, Moves { after: revision, up_to: revision, ..Moves::default() });
+            moved.insert(
+                repository.name,
+                Moves { after: revision, up_to: revision, ..Moves::default() },
+            );
         })?;
         Ok(Self(moved))
     }
@@ -68,10 +72,16 @@ impl MovedRefs {
         }
     }
 
-    /// The refs of `repository` that may have moved since its `revision`. `None` where that is not known, and all are to be read.
+    /// The refs of `repository` that may have moved since its `revision`. `None` where that is not
+    /// known, and all are to be read.
     pub fn since(&self, repository: &RepositoryName, revision: u64) -> Option<MovedSince> {
         let moves = self.0.get(repository).filter(|moves| revision >= moves.after)?;
-        let refs = moves.refs.iter().filter(|(_, moved)| **moved > revision).map(|(git_ref, _)| git_ref.clone()).collect();
+        let refs = moves
+            .refs
+            .iter()
+            .filter(|(_, moved)| **moved > revision)
+            .map(|(git_ref, _)| git_ref.clone())
+            .collect();
         Some(MovedSince { refs, up_to: moves.up_to })
     }
 }
@@ -92,7 +102,9 @@ pub fn moved_by(change: &Change) -> Option<(RepositoryName, String)> {
     match change {
         Change::Ref(moved) => Some((moved.repository.clone(), moved.name.clone())),
         Change::Removed(Table::Refs, Key(parts)) => match parts.as_slice() {
-            [KeyPart::Text(repository), KeyPart::Text(git_ref)] => Some((repository.parse().ok()?, git_ref.clone())),
+            [KeyPart::Text(repository), KeyPart::Text(git_ref)] => {
+                Some((repository.parse().ok()?, git_ref.clone()))
+            }
             _ => None,
         },
         _ => None,
@@ -123,16 +135,29 @@ mod tests {
         };
         let push = |repository: &str, range: std::ops::Range<usize>, is_new: bool| {
             let at = |is_there: bool| is_there.then(|| commit(1));
-            let update =
-                |number| RefUpdate { name: format!("refs/heads/{number}"), old: at(!is_new), new: at(is_new), is_forced: false };
-            RepositoryAction::Push { repository: name(repository), updates: range.map(update).collect(), bundle: None }
+            let update = |number| RefUpdate {
+                name: format!("refs/heads/{number}"),
+                old: at(!is_new),
+                new: at(is_new),
+                is_forced: false,
+            };
+            RepositoryAction::Push {
+                repository: name(repository),
+                updates: range.map(update).collect(),
+                bundle: None,
+            }
         };
-        apply(&mut moved, RepositoryAction::Create { name: name("new"), default_branch: "main".into() });
+        apply(
+            &mut moved,
+            RepositoryAction::Create { name: name("new"), default_branch: "main".into() },
+        );
         for repository in ["old", "new"] {
             let first = apply(&mut moved, push(repository, 0..2, true));
             let second = apply(&mut moved, push(repository, 1..2, false));
             let since = |revision| moved.since(&name(repository), revision).unwrap();
-            let refs = |numbers: &[usize]| numbers.iter().map(|number| format!("refs/heads/{number}")).collect();
+            let refs = |numbers: &[usize]| {
+                numbers.iter().map(|number| format!("refs/heads/{number}")).collect()
+            };
             assert_eq!(since(started), MovedSince { refs: refs(&[0, 1]), up_to: second });
             assert_eq!(since(first), MovedSince { refs: refs(&[1]), up_to: second });
             assert_eq!(since(second), MovedSince { refs: refs(&[]), up_to: second });

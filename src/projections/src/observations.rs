@@ -1,4 +1,5 @@
-//! What is known of each target's reports: one number a target, by which an agent that reconnects need not repeat what state holds.
+//! What is known of each target's reports: one number a target, by which an agent that reconnects
+//! need not repeat what state holds.
 
 use std::{
     collections::BTreeSet,
@@ -12,10 +13,12 @@ use swell_model::{
     tables::{KeyPart, Table, TablesError},
 };
 
-/// What a report counts for in the [`ReportsHash`] of its target. A fleet has as many as targets times pipelines.
+/// What a report counts for in the [`ReportsHash`] of its target. A fleet has as many as targets
+/// times pipelines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Part {
-    /// Hash of the pipeline's name. Two that had the same on one target would cost its agent a repeated report, no more.
+    /// Hash of the pipeline's name. Two that had the same on one target would cost its agent a
+    /// repeated report, no more.
     pipeline: NameHash,
     is_stopped: bool,
     hash: [u8; 16],
@@ -26,7 +29,11 @@ impl Part {
         let mut hash = ReportsHash::default();
         hash.add(report);
         let is_stopped = report.progress == Progress::Stopped;
-        Self { pipeline: name_hash(report.pipeline.as_str()), is_stopped, hash: hash.0.to_le_bytes() }
+        Self {
+            pipeline: name_hash(report.pipeline.as_str()),
+            is_stopped,
+            hash: hash.0.to_le_bytes(),
+        }
     }
 }
 
@@ -40,7 +47,8 @@ fn name_hash(pipeline: &str) -> NameHash {
     hash
 }
 
-/// The parts of what state holds of each target, dense by target number, in the order of their pipelines' hashes.
+/// The parts of what state holds of each target, dense by target number, in the order of their
+/// pipelines' hashes.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Observations(Vec<Vec<Part>>);
 
@@ -51,7 +59,8 @@ impl Observations {
     /// When state cannot be read.
     pub fn from_tables<T: ReadReports>(tables: &T) -> Result<Self, TablesError> {
         let mut all = Self::default();
-        // Most targets report of a pipeline what the one before does, and comparing costs less than hashing.
+        // Most targets report of a pipeline what the one before does, and comparing costs less than
+        // hashing.
         let mut last: Option<(Report, Part)> = None;
         tables.for_each_report(|target, report| {
             last.take_if(|(last, _)| last != report);
@@ -93,12 +102,15 @@ impl Observations {
     /// Whether state holds a report of `target` on `pipeline`.
     pub fn has(&self, target: u32, pipeline: &str) -> bool {
         let parts = self.0.get(target as usize);
-        parts.is_some_and(|parts| parts.binary_search_by_key(&name_hash(pipeline), |part| part.pipeline).is_ok())
+        parts.is_some_and(|parts| {
+            parts.binary_search_by_key(&name_hash(pipeline), |part| part.pipeline).is_ok()
+        })
     }
 
     /// Whether `target` runs a pipeline other than `pipelines`, by the reports that state holds.
     pub fn runs_others(&self, target: u32, pipelines: &BTreeSet<PipelineName>) -> bool {
-        let named: BTreeSet<NameHash> = pipelines.iter().map(|pipeline| name_hash(pipeline.as_str())).collect();
+        let named: BTreeSet<NameHash> =
+            pipelines.iter().map(|pipeline| name_hash(pipeline.as_str())).collect();
         let mut parts = self.0.get(target as usize).into_iter().flatten();
         parts.any(|part| !part.is_stopped && !named.contains(&part.pipeline))
     }

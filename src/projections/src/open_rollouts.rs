@@ -49,7 +49,10 @@ impl OpenRollouts {
     }
 
     /// Those whose next step may be another one because of `changed`.
-    pub fn affected_by<'a>(&'a self, changed: &'a ChangedInputs) -> impl Iterator<Item = RolloutId> + 'a {
+    pub fn affected_by<'a>(
+        &'a self,
+        changed: &'a ChangedInputs,
+    ) -> impl Iterator<Item = RolloutId> + 'a {
         self.0.iter().filter(|(id, inputs)| changed.affects(**id, inputs)).map(|(id, _)| *id)
     }
 

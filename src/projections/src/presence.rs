@@ -31,26 +31,33 @@ impl Presence {
             all.connected |= &connected;
             *all.servers.entry(presence.server).or_default() |= connected;
         })?;
-        tables.for_each(Scan::all(), |lost: LostTargets| all.lost |= lost.targets.bitmap(lost.chunk))?;
+        tables.for_each(Scan::all(), |lost: LostTargets| {
+            all.lost |= lost.targets.bitmap(lost.chunk)
+        })?;
         Ok(all)
     }
 
-    /// Takes a batch in and returns the targets that connected, disconnected, were lost or found again. Costs what the chunks that changed
-    /// do.
+    /// Takes a batch in and returns the targets that connected, disconnected, were lost or found
+    /// again. Costs what the chunks that changed do.
     pub fn update(&mut self, batch: &AppliedBatch) -> RoaringBitmap {
         let (mut moved, mut lost_or_found) = (RoaringBitmap::new(), RoaringBitmap::new());
         for change in &batch.changes {
             match change {
-                Change::Presence(presence) => moved |= self.put(presence.server, presence.chunk, &presence.connected),
+                Change::Presence(presence) => {
+                    moved |= self.put(presence.server, presence.chunk, &presence.connected)
+                }
                 Change::Removed(Table::Presence, key) => {
                     if let [KeyPart::Number(chunk), KeyPart::Number(server)] = key.0.as_slice() {
                         moved |= self.put(*server, *chunk as u32, &TargetChunk::default());
                     }
                 }
-                Change::LostTargets(lost) => lost_or_found |= lost.targets.replace_in(lost.chunk, &mut self.lost),
+                Change::LostTargets(lost) => {
+                    lost_or_found |= lost.targets.replace_in(lost.chunk, &mut self.lost)
+                }
                 Change::Removed(Table::LostTargets, key) => {
                     if let [KeyPart::Number(chunk)] = key.0.as_slice() {
-                        lost_or_found |= TargetChunk::default().replace_in(*chunk as u32, &mut self.lost);
+                        lost_or_found |=
+                            TargetChunk::default().replace_in(*chunk as u32, &mut self.lost);
                     }
                 }
                 _ => {}

@@ -57,15 +57,22 @@ impl Targets {
         self.by_index.get(self.by_name.get(name)?)
     }
 
-    /// The targets but `name` at `address` whose port ranges overlap `ports`: gateways could not tell their instances apart.
+    /// The targets but `name` at `address` whose port ranges overlap `ports`: gateways could not
+    /// tell their instances apart.
     pub fn sharing<'t>(
         &'t self,
         address: IpAddr,
         ports: PortRange,
         name: &'t TargetName,
     ) -> impl Iterator<Item = &'t Arc<Target>> {
-        let there = self.by_address.get(&address).into_iter().flatten().filter_map(|index| self.by_index.get(index));
-        let overlaps = move |other: PortRange| other.first <= ports.last && ports.first <= other.last;
+        let there = self
+            .by_address
+            .get(&address)
+            .into_iter()
+            .flatten()
+            .filter_map(|index| self.by_index.get(index));
+        let overlaps =
+            move |other: PortRange| other.first <= ports.last && ports.first <= other.last;
         there.filter(move |other| other.info.name != *name && overlaps(other.info.ports))
     }
 

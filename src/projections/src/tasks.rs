@@ -33,13 +33,19 @@ impl Tasks {
 
     /// Follows `batch`, and returns the targets whose runs may have changed.
     pub fn update(&mut self, batch: &AppliedBatch) -> RoaringBitmap {
-        let runs = batch.changes.iter().filter_map(|change| if let Change::TaskRun(run) = change { Some(run) } else { None });
+        let runs = batch
+            .changes
+            .iter()
+            .filter_map(|change| if let Change::TaskRun(run) = change { Some(run) } else { None });
         runs.flat_map(|run| self.set(run)).collect()
     }
 
     /// The runs of `target`, oldest first.
     pub fn of(&self, target: u32) -> Vec<AssignedTask> {
-        self.assigned.range((target, TaskId(0))..=(target, TaskId(u64::MAX))).map(|(_, assigned)| *assigned).collect()
+        self.assigned
+            .range((target, TaskId(0))..=(target, TaskId(u64::MAX)))
+            .map(|(_, assigned)| *assigned)
+            .collect()
     }
 
     /// Returns the run's former and present target.

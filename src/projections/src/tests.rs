@@ -92,9 +92,13 @@ impl History {
         match self.random.below(17) {
             0 => {
                 let port = (self.random.below(8) > 0).then_some(7402);
-                let labels = BTreeMap::from_iter((self.random.below(4) == 0).then(|| (CACHE_LABEL.into(), "true".into())));
+                let labels = BTreeMap::from_iter(
+                    (self.random.below(4) == 0).then(|| (CACHE_LABEL.into(), "true".into())),
+                );
                 let peer = Some(PeerInfo { key: Digest([target as u8; 32]), port });
-                self.attempt(FleetAction::Join { info: TargetInfo { peer, labels, ..info(target) } });
+                self.attempt(FleetAction::Join {
+                    info: TargetInfo { peer, labels, ..info(target) },
+                });
             }
             1 => {
                 let connected = self.random.some_of(&self.world.members().iter().take(6).collect());
@@ -114,7 +118,8 @@ impl History {
             4 => self.build(),
             5 => {
                 let pick = self.random.below(self.releases.len().max(1) as u64) as usize;
-                let purpose = if self.random.below(4) == 0 { Purpose::Rollback } else { Purpose::Deploy };
+                let purpose =
+                    if self.random.below(4) == 0 { Purpose::Rollback } else { Purpose::Deploy };
                 if let Some(release) = self.releases.get(pick).cloned() {
                     self.world.start(&release, purpose).ok();
                 }
@@ -124,57 +129,87 @@ impl History {
                     let wave = self.world.wave_targets(rollout.id) - &rollout.sets.changed;
                     let targets = self.random.some_of(&wave);
                     let left_out = RoaringBitmap::new();
-                    self.attempt(RolloutAction::AssignTargets { rollout: rollout.id, targets, left_out });
+                    self.attempt(RolloutAction::AssignTargets {
+                        rollout: rollout.id,
+                        targets,
+                        left_out,
+                    });
                 }
             }
-            9 | 10 => self.report(self.world.members().select(target).unwrap_or(target), rollout.as_ref()),
+            9 | 10 => {
+                self.report(self.world.members().select(target).unwrap_or(target), rollout.as_ref())
+            }
             11 => {
                 if let Some(rollout) = rollout {
-                    let verdict = if self.random.below(4) == 0 { Verdict::Fail } else { Verdict::Pass };
+                    let verdict =
+                        if self.random.below(4) == 0 { Verdict::Fail } else { Verdict::Pass };
                     self.world.judge(rollout.id, verdict).ok();
                 }
             }
             12 => {
-                if let Some(rollout) = rollout.filter(|rollout| rollout.state == RolloutState::RollingBack) {
+                if let Some(rollout) =
+                    rollout.filter(|rollout| rollout.state == RolloutState::RollingBack)
+                {
                     let targets = self.random.some_of(&rollout.touched());
                     self.attempt(RolloutAction::RevertTargets { rollout: rollout.id, targets });
                     let late = self.world.rollout(rollout.id);
                     let elapsed = Millis(late.settings.rollback_deadline.0 + 1);
                     self.attempt(late.watched_for(elapsed));
                     let unreachable = RoaringBitmap::new();
-                    self.attempt(RolloutAction::FinishRollback { rollout: rollout.id, unreachable });
+                    self.attempt(RolloutAction::FinishRollback {
+                        rollout: rollout.id,
+                        unreachable,
+                    });
                 }
             }
             13 => self.push(),
             14 | 15 => self.change_members(target),
             _ => match rollout {
                 Some(rollout) if self.random.below(4) == 0 => {
-                    self.attempt(RolloutAction::Abort { rollout: rollout.id, why: Some("no".into()) });
+                    self.attempt(RolloutAction::Abort {
+                        rollout: rollout.id,
+                        why: Some("no".into()),
+                    });
                 }
                 Some(rollout) => {
                     let plan = self.world.plan(rollout.id);
                     self.attempt(plan);
-                    self.attempt(RolloutAction::Promote { rollout: rollout.id, force: true, why: Some("yes".into()) });
+                    self.attempt(RolloutAction::Promote {
+                        rollout: rollout.id,
+                        force: true,
+                        why: Some("yes".into()),
+                    });
                 }
                 None => {}
             },
         }
     }
 
-    /// Moves targets or the pipeline out of the environment or back, or changes the ports of `target`.
+    /// Moves targets or the pipeline out of the environment or back, or changes the ports of
+    /// `target`.
     fn change_members(&mut self, target: u32) {
-        let labels = if self.random.below(2) == 0 { BTreeMap::from([("tier".into(), "gold".into())]) } else { BTreeMap::new() };
+        let labels = if self.random.below(2) == 0 {
+            BTreeMap::from([("tier".into(), "gold".into())])
+        } else {
+            BTreeMap::new()
+        };
         match self.random.below(12) {
             0 => self.attempt(FleetAction::Drain { name: info(target).name, why: None }),
             1 => self.attempt(FleetAction::Remove { name: info(target).name }),
-            2 => self.attempt(EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None }),
+            2 => self.attempt(EnvironmentAction::Undeploy {
+                name: name("production"),
+                pipeline: name("shop"),
+                why: None,
+            }),
             3..=5 => {
                 let edit = EnvironmentEdit { selector: Some(labels), ..EnvironmentEdit::default() };
                 self.attempt(EnvironmentAction::Edit { name: name("production"), edit });
             }
             6 => {
                 let ports = PortRange { first: 30_000, last: 30_099 };
-                self.attempt(FleetAction::Join { info: TargetInfo { labels, ports, ..info(target) } });
+                self.attempt(FleetAction::Join {
+                    info: TargetInfo { labels, ports, ..info(target) },
+                });
             }
             _ => self.attempt(FleetAction::Join { info: TargetInfo { labels, ..info(target) } }),
         }
@@ -191,7 +226,11 @@ impl History {
         self.attempt(BuildAction::Assign { build, runner: name("r1") });
         self.attempt(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
         for phase in Phase::ALL {
-            self.attempt(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
+            self.attempt(BuildAction::RecordPhase {
+                build,
+                attempt: 1,
+                phase: phase_record(phase),
+            });
         }
         let (artifact, file) = (artifact(self.commits), Box::new(self.file.clone()));
         self.attempt(BuildAction::Succeed { build, attempt: 1, artifact, file, log: None });
@@ -202,9 +241,18 @@ impl History {
     fn build(&mut self) {
         let open: Vec<OpenBuild> = self.world.tables.scan(&Scan::all(), 10).unwrap();
         if let Some(build) = open.first().map(|open| open.build) {
-            let attempt = self.world.get::<Build>(key(build.0)).live_attempt().map_or(1, |attempt| attempt.number);
+            let attempt = self
+                .world
+                .get::<Build>(key(build.0))
+                .live_attempt()
+                .map_or(1, |attempt| attempt.number);
             self.attempt(BuildAction::Cancel { build, why: None });
-            self.attempt(BuildAction::EndAttempt { build, attempt, end: AttemptEnd::Canceled, log: None });
+            self.attempt(BuildAction::EndAttempt {
+                build,
+                attempt,
+                end: AttemptEnd::Canceled,
+                log: None,
+            });
             return;
         }
         if self.commits > 100 {
@@ -218,11 +266,22 @@ impl History {
         self.attempt(BuildAction::Assign { build, runner: name("r1") });
         self.attempt(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
         match self.random.below(6) {
-            0 => self.attempt(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(Phase::Checkout) }),
-            1 => self.attempt(BuildAction::EndAttempt { build, attempt: 1, end: lost(), log: None }),
+            0 => self.attempt(BuildAction::RecordPhase {
+                build,
+                attempt: 1,
+                phase: phase_record(Phase::Checkout),
+            }),
+            1 => {
+                self.attempt(BuildAction::EndAttempt { build, attempt: 1, end: lost(), log: None })
+            }
             _ => {
                 self.attempt(BuildAction::Cancel { build, why: None });
-                self.attempt(BuildAction::EndAttempt { build, attempt: 1, end: AttemptEnd::Canceled, log: None });
+                self.attempt(BuildAction::EndAttempt {
+                    build,
+                    attempt: 1,
+                    end: AttemptEnd::Canceled,
+                    log: None,
+                });
             }
         }
     }
@@ -230,26 +289,42 @@ impl History {
     /// Creates, moves or deletes a branch of the repository `code`.
     fn push(&mut self) {
         let branch = format!("refs/heads/{}", self.random.below(8));
-        let old = self.world.tables.get::<Ref>(&key("code").then(branch.as_str())).unwrap().map(|old| old.commit);
+        let old = self
+            .world
+            .tables
+            .get::<Ref>(&key("code").then(branch.as_str()))
+            .unwrap()
+            .map(|old| old.commit);
         let new = (self.random.below(4) > 0).then(|| commit(self.random.below(200) as u8));
         let updates = vec![RefUpdate { name: branch, old, new, is_forced: false }];
         self.attempt(RepositoryAction::Push { repository: name("code"), updates, bundle: None });
     }
 
     fn report(&mut self, target: u32, rollout: Option<&Rollout>) {
-        let progress =
-            [Progress::Fetching, Progress::Healthy, Progress::Failed, Progress::Stopped][self.random.below(4) as usize];
+        let progress = [Progress::Fetching, Progress::Healthy, Progress::Failed, Progress::Stopped]
+            [self.random.below(4) as usize];
         let release = rollout.map(|rollout| rollout.release.clone());
         let serving = progress == Progress::Healthy;
         let (pipeline, assigned_by) = (name("shop"), self.world.assigned_by(target));
-        let report = Report { pipeline, release, assigned_by, progress, serving, instances: Vec::new(), failure: None };
+        let report = Report {
+            pipeline,
+            release,
+            assigned_by,
+            progress,
+            serving,
+            instances: Vec::new(),
+            failure: None,
+        };
         let action = self.world.reports(vec![(target, report)]);
         self.attempt(action);
     }
 }
 
-/// Gives `check` each batch of random histories, with the world after it or, for all but the last of a step (`false`), later.
-fn for_each_batch(mut check: impl FnMut(u64, &mut Option<Projections>, &AppliedBatch, &World, bool)) {
+/// Gives `check` each batch of random histories, with the world after it or, for all but the last
+/// of a step (`false`), later.
+fn for_each_batch(
+    mut check: impl FnMut(u64, &mut Option<Projections>, &AppliedBatch, &World, bool),
+) {
     for seed in 0..HISTORIES {
         let mut history = History::new(seed);
         let mut projections = None;
@@ -318,7 +393,10 @@ fn projections_that_are_updated_equal_projections_that_start_over() {
         assert_eq!(held.rollouts, fresh.rollouts, "seed {seed}, {batch:?}");
         assert_eq!(held.queue, fresh.queue, "seed {seed}, {batch:?}");
     });
-    assert!(compared > 1000 && moved > 500 && rollouts_seen > 500, "{compared} {moved} {rollouts_seen}");
+    assert!(
+        compared > 1000 && moved > 500 && rollouts_seen > 500,
+        "{compared} {moved} {rollouts_seen}"
+    );
 }
 
 #[test]
@@ -329,41 +407,71 @@ fn distribution_plans_equal_those_that_start_over_and_changed_lists_are_announce
     // The machines that a target may talk to, and about which artifacts.
     let lists = |distribution: &Distribution, kept: &Projections, target| {
         let plan = distribution.plan(target, fleet(kept))?;
-        let swarms =
-            plan.swarms.into_iter().map(|swarm| (swarm.neighbors, Vec::from_iter(swarm.artifacts.iter().map(|one| one.rollout))));
+        let swarms = plan.swarms.into_iter().map(|swarm| {
+            (swarm.neighbors, Vec::from_iter(swarm.artifacts.iter().map(|one| one.rollout)))
+        });
         Some((plan.caches, swarms.collect::<Vec<_>>()))
     };
     let (mut distribution, mut with_neighbors) = (Distribution::default(), 0);
     for_each_batch(|seed, projections, batch, world, is_last| {
         let Some(kept) = projections else {
             *projections = is_last.then(|| Projections::from(world));
-            projections.iter().for_each(|kept| distribution = Distribution::from_tables(&world.tables, fleet(kept)).unwrap());
+            projections.iter().for_each(|kept| {
+                distribution = Distribution::from_tables(&world.tables, fleet(kept)).unwrap()
+            });
             return;
         };
-        let before = Vec::from_iter(kept.presence.connected().iter().map(|target| (target, lists(&distribution, kept, target))));
+        let before = Vec::from_iter(
+            kept.presence
+                .connected()
+                .iter()
+                .map(|target| (target, lists(&distribution, kept, target))),
+        );
         kept.targets.update(batch);
-        let (moved, assigned) = (kept.presence.update(batch), kept.assignments.update(batch, &world.tables).unwrap());
-        let announced = assigned | &moved | distribution.update(batch, moved.clone(), &world.tables, fleet(kept)).unwrap();
-        for (target, before) in before.into_iter().filter(|(target, _)| !announced.contains(*target)) {
-            assert_eq!(lists(&distribution, kept, target), before, "seed {seed}, target {target}, {batch:?}");
+        let (moved, assigned) =
+            (kept.presence.update(batch), kept.assignments.update(batch, &world.tables).unwrap());
+        let announced = assigned
+            | &moved
+            | distribution.update(batch, moved.clone(), &world.tables, fleet(kept)).unwrap();
+        for (target, before) in
+            before.into_iter().filter(|(target, _)| !announced.contains(*target))
+        {
+            assert_eq!(
+                lists(&distribution, kept, target),
+                before,
+                "seed {seed}, target {target}, {batch:?}"
+            );
         }
         if is_last {
-            assert_eq!(distribution, Distribution::from_tables(&world.tables, fleet(kept)).unwrap(), "seed {seed}, {batch:?}");
+            assert_eq!(
+                distribution,
+                Distribution::from_tables(&world.tables, fleet(kept)).unwrap(),
+                "seed {seed}, {batch:?}"
+            );
         }
-        let all = kept.presence.connected().iter().filter_map(|target| lists(&distribution, kept, target));
-        with_neighbors += all.flat_map(|(_, swarms)| swarms).filter(|(neighbors, _)| !neighbors.is_empty()).count();
+        let all = kept
+            .presence
+            .connected()
+            .iter()
+            .filter_map(|target| lists(&distribution, kept, target));
+        with_neighbors += all
+            .flat_map(|(_, swarms)| swarms)
+            .filter(|(neighbors, _)| !neighbors.is_empty())
+            .count();
     });
     assert!(with_neighbors > 50, "{with_neighbors}");
 }
 
-/// Those that start over know of no move before, so that they are compared with the refs themselves.
+/// Those that start over know of no move before, so that they are compared with the refs
+/// themselves.
 #[test]
 fn moved_refs_name_every_ref_that_is_not_as_it_was() {
     // The repository's revision and refs when the projection was made.
     let (mut began, mut before, mut moves) = (0, BTreeMap::new(), 0);
     for_each_batch(|seed, projections, batch, world, is_last| {
         let refs: Vec<Ref> = world.tables.scan(&Scan::prefix(key("code")), 100).unwrap();
-        let refs: BTreeMap<String, CommitId> = refs.into_iter().map(|git_ref| (git_ref.name, git_ref.commit)).collect();
+        let refs: BTreeMap<String, CommitId> =
+            refs.into_iter().map(|git_ref| (git_ref.name, git_ref.commit)).collect();
         let revision = world.get::<Repository>(key("code")).revision;
         let Some(held) = projections else {
             (began, before) = (revision, refs);
@@ -376,7 +484,10 @@ fn moved_refs_name_every_ref_that_is_not_as_it_was() {
         }
         let moved = held.moved_refs.since(&name("code"), began).unwrap();
         let is_as_it_was = |git_ref: &String| before.get(git_ref) == refs.get(git_ref);
-        let missed = before.keys().chain(refs.keys()).find(|git_ref| !is_as_it_was(git_ref) && !moved.refs.contains(git_ref));
+        let missed = before
+            .keys()
+            .chain(refs.keys())
+            .find(|git_ref| !is_as_it_was(git_ref) && !moved.refs.contains(git_ref));
         assert_eq!((missed, moved.up_to), (None, revision), "seed {seed}, {batch:?}");
         moves += usize::from(batch.changes.iter().any(|change| matches!(change, Change::Ref(_))));
     });
@@ -390,14 +501,26 @@ fn projections_start_over_with_more_open_builds_and_rollouts_than_a_scan_returns
     let (rollout, build) = (world.start(&release, Purpose::Deploy).unwrap(), world.request(2));
     for number in 0..SCAN_RECORDS_MAX as u64 {
         // Without the records that they name, they take no part in the projections.
-        world.tables.put(&OpenBuild { build: BuildId(1000 + number), pipeline: name("early") }).unwrap();
-        let open = OpenRollout { pipeline: name("early"), rollout: RolloutId(1000 + number), environment: name("staging") };
+        world
+            .tables
+            .put(&OpenBuild { build: BuildId(1000 + number), pipeline: name("early") })
+            .unwrap();
+        let open = OpenRollout {
+            pipeline: name("early"),
+            rollout: RolloutId(1000 + number),
+            environment: name("staging"),
+        };
         world.tables.put(&open).unwrap();
     }
     let started = Projections::from(&world);
     assert_eq!(started.rollouts.ids().collect::<Vec<_>>(), [rollout]);
-    let waiting: Vec<BuildId> =
-        started.queue.scheduler_input(Default::default(), |_| true).queue.iter().map(|queued| queued.build).collect();
+    let waiting: Vec<BuildId> = started
+        .queue
+        .scheduler_input(Default::default(), |_| true)
+        .queue
+        .iter()
+        .map(|queued| queued.build)
+        .collect();
     assert_eq!(waiting, [build]);
 }
 
@@ -407,14 +530,26 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
     // What an agent was sent since its session began, and what it makes of that.
     let mut followed = BTreeMap::<u32, (Vec<u64>, Option<DesiredTarget>)>::new();
     let state = |held: &Assignments, target| {
-        held.of(target).map(|assigned| (Some(assigned.identity().hash), assigned.assigned_by)).unwrap_or_default()
+        held.of(target)
+            .map(|assigned| (Some(assigned.identity().hash), assigned.assigned_by))
+            .unwrap_or_default()
     };
-    let targets = |world: &World| world.tables.scan::<Target>(&Scan::all(), 100).unwrap().into_iter().map(|target| target.index);
-    let desired = |held: &Assignments, target| held.of(target).map(|assigned| assigned.since(&assigned.identity(), &[]).desired);
+    let targets = |world: &World| {
+        world
+            .tables
+            .scan::<Target>(&Scan::all(), 100)
+            .unwrap()
+            .into_iter()
+            .map(|target| target.index)
+    };
+    let desired = |held: &Assignments, target| {
+        held.of(target).map(|assigned| assigned.since(&assigned.identity(), &[]).desired)
+    };
     for_each_batch(|seed, projections, batch, world, is_last| {
         let Some(held) = projections else {
             let fresh = Projections::from(world);
-            before = targets(world).map(|target| (target, state(&fresh.assignments, target))).collect();
+            before =
+                targets(world).map(|target| (target, state(&fresh.assignments, target))).collect();
             followed.clear();
             *projections = is_last.then_some(fresh);
             return;
@@ -423,8 +558,12 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
         for target in targets(world) {
             let (hash, steps) = state(&held.assignments, target);
             let (hash_before, steps_before) = before.entry(target).or_default();
-            let is_same = hash == *hash_before && steps.iter().all(|(pipeline, step)| steps_before.get(pipeline) == Some(step));
-            assert!(is_same || changed.contains(target), "seed {seed}: {target} changed in {batch:?}");
+            let is_same = hash == *hash_before
+                && steps.iter().all(|(pipeline, step)| steps_before.get(pipeline) == Some(step));
+            assert!(
+                is_same || changed.contains(target),
+                "seed {seed}: {target} changed in {batch:?}"
+            );
             before.insert(target, (hash, steps));
             let (sent, last) = followed.entry(target).or_default();
             if let Some(assigned) = held.assignments.of(target) {
@@ -435,14 +574,19 @@ fn assignments_say_what_the_rules_say_and_name_every_target_that_changes() {
                     Some(last) => change.complete(&last),
                     None => Some(change.desired),
                 };
-                assert_eq!(whole, desired(&held.assignments, target), "seed {seed}: {target} in {batch:?}");
+                assert_eq!(
+                    whole,
+                    desired(&held.assignments, target),
+                    "seed {seed}: {target} in {batch:?}"
+                );
                 *last = whole;
             }
         }
         if !is_last {
             return;
         }
-        let mut reader = DesiredReader::new(&world.tables, held.assignments.state_version().index).unwrap();
+        let mut reader =
+            DesiredReader::new(&world.tables, held.assignments.state_version().index).unwrap();
         for target in world.tables.scan::<Target>(&Scan::all(), 100).unwrap() {
             let (rules, held) = (reader.of(&target).unwrap(), &held.assignments);
             assert_eq!(state(held, target.index).0, Some(rules.hash()), "seed {seed}");
@@ -459,7 +603,11 @@ fn rollout_step_changes_the_assignments_of_its_targets_alone() {
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let mut assignments = Assignments::from_tables(&world.tables, world.index).unwrap();
     let wave = world.wave_targets(id);
-    let applied = world.ok(RolloutAction::AssignTargets { rollout: id, targets: wave.clone(), left_out: Default::default() });
+    let applied = world.ok(RolloutAction::AssignTargets {
+        rollout: id,
+        targets: wave.clone(),
+        left_out: Default::default(),
+    });
     let batch = AppliedBatch { index: world.index, changes: applied.changes, events: Vec::new() };
     assert_eq!(assignments.update(&batch, &world.tables).unwrap(), wave);
     let target = wave.min().unwrap();
@@ -474,9 +622,15 @@ fn rollout_step_changes_the_assignments_of_its_targets_alone() {
     };
     let action = world.reports(vec![(target, report)]);
     let applied = world.ok(action);
-    assert!(applied.changes.iter().any(|change| matches!(change, Change::Rollout(_))), "its progress is recorded");
+    assert!(
+        applied.changes.iter().any(|change| matches!(change, Change::Rollout(_))),
+        "its progress is recorded"
+    );
     let batch = AppliedBatch { index: world.index, changes: applied.changes, events: Vec::new() };
-    assert!(assignments.update(&batch, &world.tables).unwrap().is_empty(), "progress changes nobody's desired state");
+    assert!(
+        assignments.update(&batch, &world.tables).unwrap().is_empty(),
+        "progress changes nobody's desired state"
+    );
 }
 
 #[test]
@@ -490,7 +644,11 @@ fn target_at_risk_is_asked_by_a_rollback_until_it_has_recovered() {
     let mut followed = world.applied.len();
     let mut step = |world: &World| {
         for applied in &world.applied[std::mem::replace(&mut followed, world.applied.len())..] {
-            let batch = AppliedBatch { index: world.index, changes: applied.changes.clone(), events: Vec::new() };
+            let batch = AppliedBatch {
+                index: world.index,
+                changes: applied.changes.clone(),
+                events: Vec::new(),
+            };
             assignments.update(&batch, &world.tables).unwrap();
         }
         assert_eq!(assignments, Assignments::from_tables(&world.tables, world.index).unwrap());
@@ -507,9 +665,11 @@ fn removed_artifact_of_another_release_describes_no_deployment_anew() {
     let (mut world, file) = World::with_fleet(3, FILE);
     world.deployed(1, &file);
     let mut assignments = Assignments::from_tables(&world.tables, world.index).unwrap();
-    let removed = |number| Change::Removed(Table::Artifacts, key(artifact(number).digest.hex().as_str()));
+    let removed =
+        |number| Change::Removed(Table::Artifacts, key(artifact(number).digest.hex().as_str()));
     let mut changed = |number| {
-        let batch = AppliedBatch { index: world.index, changes: vec![removed(number)], events: Vec::new() };
+        let batch =
+            AppliedBatch { index: world.index, changes: vec![removed(number)], events: Vec::new() };
         // Whatever is looked for there is gone.
         assignments.update(&batch, &MemoryTables::new()).unwrap().len()
     };
@@ -521,11 +681,14 @@ fn observations_hash_equals_the_sum_over_reports() {
     let mut history = History::new(7);
     (0..COMMANDS).for_each(|_| history.step());
     let observations = Observations::from_tables(&history.world.tables).unwrap();
-    let mut known: std::collections::BTreeMap<u32, swell_model::fleet::observation::ReportsHash> = Default::default();
+    let mut known: std::collections::BTreeMap<u32, swell_model::fleet::observation::ReportsHash> =
+        Default::default();
     history
         .world
         .tables
-        .for_each(Scan::all(), |seen: Observation| known.entry(seen.target).or_default().add(&seen.report))
+        .for_each(Scan::all(), |seen: Observation| {
+            known.entry(seen.target).or_default().add(&seen.report)
+        })
         .unwrap();
     assert!(!known.is_empty());
     known.into_iter().for_each(|(target, hash)| assert_eq!(observations.hash(target), hash));
@@ -537,7 +700,9 @@ fn target_runs_no_pipeline_that_it_has_stopped() {
     world.deployed(1, &file);
     world.report(1, None, Progress::Stopped, false);
     let observations = Observations::from_tables(&world.tables).unwrap();
-    let runs_others = |pipeline| [0, 1, 2].map(|target| observations.runs_others(target, &[name(pipeline)].into()));
+    let runs_others = |pipeline| {
+        [0, 1, 2].map(|target| observations.runs_others(target, &[name(pipeline)].into()))
+    };
     assert_eq!((runs_others("blog"), runs_others("shop")), ([true, false, false], [false; 3]));
 }
 
@@ -547,7 +712,8 @@ fn event_tail_serves_what_it_keeps_and_says_what_it_does_not() {
     let mut history = History::new(3);
     let from = history.world.applied.len();
     let start = history.world.applied.last().unwrap().outcome.last_event;
-    let mut tail = EventTail::new(start, EVENTS_MAX, 1 << 20, |event| event.kind.to_string().into_bytes());
+    let mut tail =
+        EventTail::new(start, EVENTS_MAX, 1 << 20, |event| event.kind.to_string().into_bytes());
     (0..COMMANDS).for_each(|_| history.step());
     let batches = history.applied_since(from);
     let all: Vec<_> = batches.iter().flat_map(|batch| batch.events.clone()).collect();
@@ -565,9 +731,11 @@ fn event_tail_serves_what_it_keeps_and_says_what_it_does_not() {
     assert_eq!(events(tail.read(before, 3)), kept[..3]);
     assert_eq!(events(tail.read(tail.last(), 3)), []);
     for event in kept {
-        let expected: Vec<_> = kept.iter().filter(|other| other.subject == event.subject).cloned().collect();
+        let expected: Vec<_> =
+            kept.iter().filter(|other| other.subject == event.subject).cloned().collect();
         assert_eq!(events(tail.read_subject(&event.subject, before, 1000)), expected);
-        let after: Vec<_> = expected.iter().filter(|other| other.seq > event.seq).cloned().collect();
+        let after: Vec<_> =
+            expected.iter().filter(|other| other.seq > event.seq).cloned().collect();
         assert_eq!(events(tail.read_subject(&event.subject, event.seq, 1000)), after);
     }
 }

@@ -1,4 +1,5 @@
-//! The appends of one stream to a follower: when it hears of commits, and which of its answers count. Knows nothing of the network.
+//! The appends of one stream to a follower: when it hears of commits, and which of its answers
+//! count. Knows nothing of the network.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -7,8 +8,9 @@ use tokio::time::Instant;
 
 use crate::types::{Entry, LogId, Types};
 
-/// A follower hears of commits no more often than this, unless a server waits for one. It then applies many entries in one batch, and needs
-/// no second message for each. Heartbeats, and so linearizable reads, always carry the commit.
+/// A follower hears of commits no more often than this, unless a server waits for one. It then
+/// applies many entries in one batch, and needs no second message for each. Heartbeats, and so
+/// linearizable reads, always carry the commit.
 const COMMIT_EVERY: Duration = Duration::from_millis(10);
 
 /// What was sent to a follower.
@@ -43,13 +45,20 @@ impl Appends {
 
     /// Notes that `request` is sent, and returns the commit that goes with it.
     pub fn send(&mut self, request: &AppendEntriesRequest<Types>, now: Instant) -> Option<LogId> {
-        self.awaited = request.entries.iter().rfind(|entry| is_awaited(entry)).map(|entry| entry.log_id).or(self.awaited);
+        self.awaited = request
+            .entries
+            .iter()
+            .rfind(|entry| is_awaited(entry))
+            .map(|entry| entry.log_id)
+            .or(self.awaited);
         self.last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         self.unanswered.push_back(self.last);
-        // openraft offers each commit once. It is withheld only while a sent entry is uncommitted, whose commit will follow.
+        // openraft offers each commit once. It is withheld only while a sent entry is uncommitted,
+        // whose commit will follow.
         let is_withheld = self.withheld_until(now).is_some() && request.leader_commit < self.last;
         let is_new = |commit: &LogId| self.committed.is_none_or(|(sent, _)| sent < *commit);
-        if let Some(commit) = request.leader_commit.filter(|commit| !is_withheld && is_new(commit)) {
+        if let Some(commit) = request.leader_commit.filter(|commit| !is_withheld && is_new(commit))
+        {
             self.committed = Some((commit, now));
         }
         self.committed.map(|(commit, _)| commit)
@@ -57,14 +66,16 @@ impl Appends {
 
     /// Notes that the oldest append was answered, and returns whether a success may be passed on.
     ///
-    /// openraft takes a success for the answer to every append that ends at the same entry, also to a later one without entries. An answer
-    /// that was long on its way would so confirm, for a linearizable read, a leadership that has ended since.
+    /// openraft takes a success for the answer to every append that ends at the same entry, also to
+    /// a later one without entries. An answer that was long on its way would so confirm, for a
+    /// linearizable read, a leadership that has ended since.
     pub fn answer(&mut self) -> bool {
         self.unanswered.pop_front() != self.unanswered.front().copied()
     }
 }
 
-/// Whoever proposed an entry takes the answers from its own state machine, and nobody but the leader waits for the leader's own commands.
+/// Whoever proposed an entry takes the answers from its own state machine, and nobody but the
+/// leader waits for the leader's own commands.
 fn is_awaited(entry: &Entry) -> bool {
     !matches!(&entry.payload, EntryPayload::Normal(group) if !group.is_forwarded())
 }
@@ -89,7 +100,11 @@ mod tests {
     }
 
     /// An append after the entry `previous`, with an entry if it has a `proposer`.
-    fn request(previous: u64, proposer: Option<u64>, committed: u64) -> AppendEntriesRequest<Types> {
+    fn request(
+        previous: u64,
+        proposer: Option<u64>,
+        committed: u64,
+    ) -> AppendEntriesRequest<Types> {
         let entry = |run| {
             let command = Command {
                 action: EnvironmentAction::Unfreeze { name: "production".parse().unwrap() }.into(),
@@ -101,11 +116,23 @@ mod tests {
                 epoch: None,
                 if_revision: None,
             };
-            let group = Commands { ticket: Ticket { run, number: previous }, commands: vec![command].into() };
-            Entry { log_id: LogId::new_term_index(1, previous + 1), payload: EntryPayload::Normal(group) }
+            let group = Commands {
+                ticket: Ticket { run, number: previous },
+                commands: vec![command].into(),
+            };
+            Entry {
+                log_id: LogId::new_term_index(1, previous + 1),
+                payload: EntryPayload::Normal(group),
+            }
         };
-        let (vote, entries) = (Vote::new_committed(1, LEADER), proposer.map(entry).into_iter().collect());
-        AppendEntriesRequest { vote, prev_log_id: id(previous), entries, leader_commit: id(committed) }
+        let (vote, entries) =
+            (Vote::new_committed(1, LEADER), proposer.map(entry).into_iter().collect());
+        AppendEntriesRequest {
+            vote,
+            prev_log_id: id(previous),
+            entries,
+            leader_commit: id(committed),
+        }
     }
 
     #[test]
@@ -118,7 +145,11 @@ mod tests {
 
         let later = start + 9 * COMMIT_EVERY;
         appends.send(&request(7, Some(LEADER), 7), later);
-        assert_eq!(appends.send(&request(8, None, 8), later), id(8), "after a quiet time the first goes at once");
+        assert_eq!(
+            appends.send(&request(8, None, 8), later),
+            id(8),
+            "after a quiet time the first goes at once"
+        );
     }
 
     #[test]
@@ -141,7 +172,9 @@ mod tests {
     #[test]
     fn answer_does_not_count_for_an_append_that_was_sent_later() {
         let (mut appends, now) = (Appends::default(), Instant::now());
-        for (previous, proposer) in [(5, Some(LEADER)), (6, Some(LEADER)), (7, None), (7, None), (7, Some(LEADER))] {
+        for (previous, proposer) in
+            [(5, Some(LEADER)), (6, Some(LEADER)), (7, None), (7, None), (7, Some(LEADER))]
+        {
             appends.send(&request(previous, proposer, 5), now);
         }
         assert_eq!([(); 5].map(|()| appends.answer()), [true, false, false, true, true]);

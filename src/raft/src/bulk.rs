@@ -1,5 +1,6 @@
-//! Fills the folder of a server that never ran as if it had applied many log entries: for benchmarks that begin with a history. Nothing is
-//! synced before the end, and a folder that was not finished is of no use.
+//! Fills the folder of a server that never ran as if it had applied many log entries: for
+//! benchmarks that begin with a history. Nothing is synced before the end, and a folder that was
+//! not finished is of no use.
 
 use std::path::Path;
 
@@ -18,7 +19,8 @@ use swell_model::{
     tables::{Key, ReadTables, Tables},
 };
 use swell_storage::{
-    EventStore, StateStore, StateTx, StorageError, View, checkpoint::SnapshotStore, log::RaftLog, state::Applied,
+    EventStore, StateStore, StateTx, StorageError, View, checkpoint::SnapshotStore, log::RaftLog,
+    state::Applied,
 };
 
 /// The folder of one server, and how far its history has come.
@@ -37,7 +39,8 @@ impl BulkFolder {
     /// When the folder may not be written.
     pub fn create(data_dir: &Path, node: u64) -> Result<Self, Error> {
         let log = RaftLog::open(&data_dir.join(LOG))?;
-        let (state, events) = (StateStore::open(&data_dir.join(STATE))?, EventStore::open(&data_dir.join(EVENTS))?);
+        let (state, events) =
+            (StateStore::open(&data_dir.join(STATE))?, EventStore::open(&data_dir.join(EVENTS))?);
         Ok(Self { log, state, events, node, index: 1 })
     }
 
@@ -55,12 +58,16 @@ impl BulkFolder {
     ///
     /// # Errors
     /// When a command is refused, or the folder cannot be written.
-    pub fn batch<T>(&mut self, work: impl FnOnce(&mut Batch<'_>) -> Result<T, RuleError>) -> Result<T, Error> {
+    pub fn batch<T>(
+        &mut self,
+        work: impl FnOnce(&mut Batch<'_>) -> Result<T, RuleError>,
+    ) -> Result<T, Error> {
         let db = self.state.current();
         let mut batch = Batch { tx: db.transaction(), index: self.index };
         let done = work(&mut batch).map_err(|error| Error::Stopped(error.to_string()))?;
         let Batch { tx, index } = batch;
-        let details = sole_voter(self.node, index).map_err(|error| Error::Stopped(error.to_string()))?;
+        let details =
+            sole_voter(self.node, index).map_err(|error| Error::Stopped(error.to_string()))?;
         tx.commit(&Applied { index, log_flushed: None, details })?;
         self.index = index;
         Ok(done)
@@ -74,8 +81,10 @@ impl BulkFolder {
         let vote = first_vote(self.node).map_err(|error| Error::Stopped(error.to_string()))?;
         self.log.save_vote(vote).await?;
         let (state, events) = (self.state.current(), self.events.clone());
-        let synced = tokio::task::spawn_blocking(move || events.sync().and_then(|()| state.sync())).await;
-        let synced: Result<(), StorageError> = synced.map_err(|error| Error::Stopped(error.to_string()))?;
+        let synced =
+            tokio::task::spawn_blocking(move || events.sync().and_then(|()| state.sync())).await;
+        let synced: Result<(), StorageError> =
+            synced.map_err(|error| Error::Stopped(error.to_string()))?;
         Ok(synced?)
     }
 }
@@ -85,7 +94,8 @@ impl BulkFolder {
 /// # Errors
 /// When the folder is in use, or cannot be read or written.
 pub fn take_snapshot(data_dir: &Path) -> Result<(), Error> {
-    let (state, snapshots) = (StateStore::open(&data_dir.join(STATE))?, SnapshotStore::open(&data_dir.join(SNAPSHOTS))?);
+    let (state, snapshots) =
+        (StateStore::open(&data_dir.join(STATE))?, SnapshotStore::open(&data_dir.join(SNAPSHOTS))?);
     let unfinished = snapshots.begin(&state.current())?;
     snapshots.finish(&unfinished)?;
     Ok(())
@@ -113,11 +123,16 @@ impl Batch<'_> {
         Ok((applied.outcome, applied.events))
     }
 
-    /// Lets `count` events happen in the next log entry that no rule has a part in, as `event` makes them of the last one's chain hash.
+    /// Lets `count` events happen in the next log entry that no rule has a part in, as `event`
+    /// makes them of the last one's chain hash.
     ///
     /// # Errors
     /// When state cannot be written.
-    pub fn note(&mut self, count: u32, event: impl Fn(EventSeq, Digest) -> Event) -> Result<Vec<Event>, RuleError> {
+    pub fn note(
+        &mut self,
+        count: u32,
+        event: impl Fn(EventSeq, Digest) -> Event,
+    ) -> Result<Vec<Event>, RuleError> {
         self.index += 1;
         let mut cluster: Cluster = self.tx.get(&Key::all())?.unwrap_or_default();
         let mut events = Vec::with_capacity(count as usize);

@@ -1,5 +1,5 @@
-//! The times that a leader gives to commands. Every server keeps reading the wall clocks of the other voters, so that it knows them when it is
-//! elected.
+//! The times that a leader gives to commands. Every server keeps reading the wall clocks of the
+//! other voters, so that it knows them when it is elected.
 
 use std::{
     collections::BTreeMap,
@@ -21,9 +21,11 @@ use crate::consensus::Consensus;
 const READ_EVERY: Duration = Duration::from_secs(1);
 
 /// Asks for a server's wall clock.
-pub const CLOCK: Method<(), Timestamp> = Method::new("raft/clock", Channel::Consensus).timeout(READ_EVERY);
+pub const CLOCK: Method<(), Timestamp> =
+    Method::new("raft/clock", Channel::Consensus).timeout(READ_EVERY);
 
-/// The last reading of each other voter's clock, and when it came. That of a server that is gone still counts.
+/// The last reading of each other voter's clock, and when it came. That of a server that is gone
+/// still counts.
 type Readings = BTreeMap<u64, Option<(Timestamp, Instant)>>;
 
 /// This server's clocks, and what it knows of the others.
@@ -37,7 +39,10 @@ pub struct Clocks {
 impl Clocks {
     /// Begins to read and to tell the time.
     pub fn start(consensus: &Arc<Consensus>) -> Arc<Self> {
-        let run = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), consensus.options.node_id);
+        let run = std::hash::BuildHasher::hash_one(
+            &std::hash::RandomState::new(),
+            consensus.options.node_id,
+        );
         let clocks = Arc::new(Self { run, began: Instant::now(), readings: Mutex::default() });
         consensus.answer(&CLOCK, &(), |(), _, ()| std::future::ready(Timestamp(unix_ms())));
         consensus.spawn(Arc::clone(&clocks).keep_reading(Arc::clone(consensus)));
@@ -46,12 +51,17 @@ impl Clocks {
 
     /// The wall clock of the majority, and this run's monotonic one.
     pub fn now(&self) -> (Timestamp, MonotonicTime) {
-        let monotonic = MonotonicTime { run: self.run, elapsed: Millis(self.began.elapsed().as_millis() as u64) };
+        let monotonic = MonotonicTime {
+            run: self.run,
+            elapsed: Millis(self.began.elapsed().as_millis() as u64),
+        };
         (self.agreed(Timestamp(unix_ms())), monotonic)
     }
 
     fn agreed(&self, own: Timestamp) -> Timestamp {
-        let by_now = |(wall, at): (Timestamp, Instant)| Timestamp(wall.0.saturating_add(at.elapsed().as_millis() as u64));
+        let by_now = |(wall, at): (Timestamp, Instant)| {
+            Timestamp(wall.0.saturating_add(at.elapsed().as_millis() as u64))
+        };
         let others: Vec<_> = self.readings().values().map(|reading| reading.map(by_now)).collect();
         majority_time(own, &others)
     }
@@ -63,15 +73,20 @@ impl Clocks {
     async fn keep_reading(self: Arc<Self>, consensus: Arc<Consensus>) {
         let mut differed = false;
         loop {
-            let others: Vec<u64> =
-                consensus.metrics(|metrics| metrics.membership_config.voter_ids().filter(|voter| *voter != metrics.id).collect());
+            let others: Vec<u64> = consensus.metrics(|metrics| {
+                metrics.membership_config.voter_ids().filter(|voter| *voter != metrics.id).collect()
+            });
             self.readings().retain(|voter, _| others.contains(voter));
             consensus.until_others().await;
             join_all(others.into_iter().map(|voter| self.read(&consensus, voter))).await;
             let own = Timestamp(unix_ms());
             let agreed = self.agreed(own);
             if agreed != own && !differed {
-                tracing::warn!(own_ms = own.0, majority_ms = agreed.0, "this server's clock differs from that of the majority");
+                tracing::warn!(
+                    own_ms = own.0,
+                    majority_ms = agreed.0,
+                    "this server's clock differs from that of the majority"
+                );
             }
             differed = agreed != own;
             tokio::time::sleep(READ_EVERY).await;
@@ -81,7 +96,8 @@ impl Clocks {
     async fn read(&self, consensus: &Consensus, voter: u64) {
         let asked = Instant::now();
         // A process that was stopped finds an old answer before it notices the time-out.
-        let wall = consensus.call(voter, &CLOCK, &()).await.filter(|_| asked.elapsed() <= READ_EVERY);
+        let wall =
+            consensus.call(voter, &CLOCK, &()).await.filter(|_| asked.elapsed() <= READ_EVERY);
         let mut readings = self.readings();
         let known = readings.entry(voter).or_default();
         *known = wall.map(|wall| (wall, Instant::now())).or(*known);

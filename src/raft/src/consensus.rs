@@ -1,5 +1,5 @@
-//! The running instance of openraft, with what its callers share: who leads, and when that leader was last heard of. Holds no database, so
-//! tasks and handlers may keep it beyond a shutdown.
+//! The running instance of openraft, with what its callers share: who leads, and when that leader
+//! was last heard of. Holds no database, so tasks and handlers may keep it beyond a shutdown.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,10 @@ use swell_model::interfaces::ProposeError;
 use swell_peers::{Method, Peers};
 use tokio::sync::watch;
 
-use crate::{machine::Raft, options::Options, progress::Progress, status::Leadership, stop_signal::StopSignal, types::Metrics};
+use crate::{
+    machine::Raft, options::Options, progress::Progress, status::Leadership,
+    stop_signal::StopSignal, types::Metrics,
+};
 
 /// The longest pause before a leader is asked again.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -42,7 +45,16 @@ impl Consensus {
     ) -> Arc<Self> {
         let (leads, leadership) = watch::channel(Leadership::default());
         let (in_touch, last_contact) = (watch::Sender::new(false), Mutex::new(Instant::now()));
-        let consensus = Arc::new(Self { options, raft, peers, stop_signal, progress, leadership, in_touch, last_contact });
+        let consensus = Arc::new(Self {
+            options,
+            raft,
+            peers,
+            stop_signal,
+            progress,
+            leadership,
+            in_touch,
+            last_contact,
+        });
         consensus.publish_addresses();
         tokio::spawn(Arc::clone(&consensus).follow_metrics(leads));
         consensus
@@ -78,16 +90,27 @@ impl Consensus {
         }
     }
 
-    /// Asks another server once. Replication logs who is unreachable, so the reason of a failure is not returned.
-    pub async fn call<Q: Serialize, A: DeserializeOwned>(&self, server: u64, method: &Method<Q, A>, request: &Q) -> Option<A> {
+    /// Asks another server once. Replication logs who is unreachable, so the reason of a failure is
+    /// not returned.
+    pub async fn call<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        server: u64,
+        method: &Method<Q, A>,
+        request: &Q,
+    ) -> Option<A> {
         let answer = self.peers.as_ref()?.call(server, method, request).await;
         answer.inspect_err(|error| tracing::debug!(%error, "request to a server failed")).ok()
     }
 
-    /// Waits until the leader of a term later than `after` is known, and returns that term and leader.
+    /// Waits until the leader of a term later than `after` is known, and returns that term and
+    /// leader.
     pub async fn leader_after(&self, after: u64) -> (u64, u64) {
         let mut leadership = self.leadership.clone();
-        let known = leadership.wait_for(|now| now.term > after && now.leader.is_some()).await.ok().map(|now| *now);
+        let known = leadership
+            .wait_for(|now| now.term > after && now.leader.is_some())
+            .await
+            .ok()
+            .map(|now| *now);
         match known {
             Some(Leadership { term, leader: Some(leader), .. }) => (term, leader),
             // The node has stopped, which ends whoever waits.
@@ -98,7 +121,11 @@ impl Consensus {
     /// Waits until there is another member, so that a single server at rest wakes up for nobody.
     pub async fn until_others(&self) {
         let Some(peers) = &self.peers else { return std::future::pending().await };
-        peers.addresses().wait_for(|members| members.keys().any(|member| *member != peers.id())).await.ok();
+        peers
+            .addresses()
+            .wait_for(|members| members.keys().any(|member| *member != peers.id()))
+            .await
+            .ok();
     }
 
     /// Bounds `work` by the time-out of proposals, and by the life of the node.
@@ -118,7 +145,8 @@ impl Consensus {
     /// Notes a sign, `ago`, of a leader that has a majority.
     pub fn record_leader_contact(&self, ago: Duration) {
         let mut last_contact = self.last_contact.lock().unwrap_or_else(PoisonError::into_inner);
-        *last_contact = Instant::now().checked_sub(ago).map_or(*last_contact, |at| at.max(*last_contact));
+        *last_contact =
+            Instant::now().checked_sub(ago).map_or(*last_contact, |at| at.max(*last_contact));
         if ago < self.options.silence_max() && self.stop_signal.stopped().is_none() {
             self.set_in_touch(true);
         }
@@ -148,7 +176,10 @@ impl Consensus {
     fn publish_addresses(&self) {
         let Some(peers) = &self.peers else { return };
         let addresses: BTreeMap<u64, String> = self.metrics(|metrics| {
-            let nodes = metrics.committed_membership_config.nodes().chain(metrics.membership_config.nodes());
+            let nodes = metrics
+                .committed_membership_config
+                .nodes()
+                .chain(metrics.membership_config.nodes());
             nodes.map(|(id, node)| (*id, node.addr.clone())).collect()
         });
         peers.set_addresses(addresses);
@@ -164,7 +195,10 @@ impl Consensus {
                     is_leader: metrics.state.is_leader(),
                     leader: metrics.current_leader,
                 };
-                let members = (*metrics.committed_membership_config.log_id(), *metrics.membership_config.log_id());
+                let members = (
+                    *metrics.committed_membership_config.log_id(),
+                    *metrics.membership_config.log_id(),
+                );
                 (now, members, metrics.running_state.clone())
             });
             if let Err(fatal) = running {
@@ -175,7 +209,8 @@ impl Consensus {
                 self.publish_addresses();
             }
             if *leadership.borrow() != now {
-                // Heartbeats are ours, so openraft's timer would wake a leader for nothing. Any other server needs it for elections.
+                // Heartbeats are ours, so openraft's timer would wake a leader for nothing. Any
+                // other server needs it for elections.
                 self.raft.runtime_config().tick(!now.is_leader);
                 if now.is_leader {
                     self.record_leader_contact(Duration::ZERO);
@@ -195,7 +230,8 @@ impl Consensus {
     }
 }
 
-/// Time since a majority last answered this server as its leader. `None` where it does not lead, or none has yet.
+/// Time since a majority last answered this server as its leader. `None` where it does not lead, or
+/// none has yet.
 pub fn since_majority(metrics: &Metrics) -> Option<Duration> {
     if metrics.state.is_leader() && metrics.membership_config.voter_ids().eq([metrics.id]) {
         return Some(Duration::ZERO);
@@ -203,7 +239,8 @@ pub fn since_majority(metrics: &Metrics) -> Option<Duration> {
     metrics.last_quorum_acked.map(|at| at.into_inner().elapsed())
 }
 
-/// Repeats `attempt` until it gives something; the caller bounds that. A new leader is ready within milliseconds, so the first pauses are short.
+/// Repeats `attempt` until it gives something; the caller bounds that. A new leader is ready within
+/// milliseconds, so the first pauses are short.
 pub async fn retry<T, F: Future<Output = Option<T>>>(mut attempt: impl FnMut() -> F) -> T {
     let mut pause = Duration::from_millis(1);
     loop {

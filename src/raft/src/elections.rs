@@ -1,5 +1,6 @@
-//! Sends heartbeats, decides when a leader counts as gone, and answers candidates. openraft alone would wait for a lease and then for its
-//! time-out. Ending a lease early is safe, since no read trusts one (docs/adr/0021-raft-between-servers.md).
+//! Sends heartbeats, decides when a leader counts as gone, and answers candidates. openraft alone
+//! would wait for a lease and then for its time-out. Ending a lease early is safe, since no read
+//! trusts one (docs/adr/0021-raft-between-servers.md).
 
 use std::{
     io,
@@ -34,8 +35,12 @@ impl Elections {
     /// Begins to watch the leader and to answer candidates.
     pub fn start(consensus: &Arc<Consensus>) -> Arc<Self> {
         let (may_campaign, next_campaign) = (AtomicBool::new(true), Mutex::new(Instant::now()));
-        let elections =
-            Arc::new(Self { consensus: Arc::clone(consensus), may_campaign, next_campaign, campaigned: Mutex::default() });
+        let elections = Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            may_campaign,
+            next_campaign,
+            campaigned: Mutex::default(),
+        });
         consensus.answer(&VOTE, &elections, Self::vote);
         consensus.answer(&TRANSFER, &elections, Self::transfer);
         consensus.spawn(Arc::clone(&elections).watch());
@@ -66,9 +71,18 @@ impl Elections {
             tokio::time::sleep(options.heartbeat.mul_f64(0.1 + 0.4 * fastrand::f64())).await;
             self.consensus.until_others().await;
             self.consensus.check_contact();
-            if self.is_due() && self.is_leader_gone().await && self.end_lease().await && self.is_due() {
-                self.hold_back(if *in_touch.borrow() { options.heartbeat } else { options.election_timeout_min });
-                *self.campaigned.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            if self.is_due()
+                && self.is_leader_gone().await
+                && self.end_lease().await
+                && self.is_due()
+            {
+                self.hold_back(if *in_touch.borrow() {
+                    options.heartbeat
+                } else {
+                    options.election_timeout_min
+                });
+                *self.campaigned.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some(Instant::now());
                 raft.trigger().elect(true).await.ok();
             }
         }
@@ -94,7 +108,8 @@ impl Elections {
         self.is_gone(leader).await
     }
 
-    /// Whether no leader was heard of for an election time-out, or a heartbeat is late and nothing listens at the address of `leader`.
+    /// Whether no leader was heard of for an election time-out, or a heartbeat is late and nothing
+    /// listens at the address of `leader`.
     async fn is_gone(&self, leader: u64) -> bool {
         let Consensus { options, peers, .. } = &*self.consensus;
         let silence = self.consensus.silence();
@@ -104,31 +119,42 @@ impl Elections {
         if silence < options.heartbeat * 3 / 2 || leader == options.node_id {
             return false;
         }
-        let Some(address) = peers.as_ref().and_then(|peers| peers.addresses().borrow().get(&leader).cloned()) else {
+        let Some(address) =
+            peers.as_ref().and_then(|peers| peers.addresses().borrow().get(&leader).cloned())
+        else {
             return false;
         };
-        let connected = tokio::time::timeout(options.heartbeat / 3, TcpStream::connect(address)).await;
+        let connected =
+            tokio::time::timeout(options.heartbeat / 3, TcpStream::connect(address)).await;
         matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
-    /// Ends the lease of the leader that this server follows, if that one is gone. Returns false where it follows none: openraft repeats an
-    /// election that failed.
+    /// Ends the lease of the leader that this server follows, if that one is gone. Returns false
+    /// where it follows none: openraft repeats an election that failed.
     async fn end_lease(&self) -> bool {
         let Consensus { raft, options, .. } = &*self.consensus;
-        // This waits while a vote is saved, so it may name a leader that the caller did not know yet.
+        // This waits while a vote is saved, so it may name a leader that the caller did not know
+        // yet.
         let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await else { return false };
         let leader = vote.leader_id.voted_for;
-        // openraft ends a lease only when it hears of a transfer. One from the leader to itself has no other effect.
+        // openraft ends a lease only when it hears of a transfer. One from the leader to itself has
+        // no other effect.
         vote.committed
             && leader != options.node_id
             && self.is_gone(leader).await
-            && raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.is_ok()
+            && raft
+                .handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None))
+                .await
+                .is_ok()
     }
 
     async fn vote(self: Arc<Self>, candidate: u64, candidacy: Candidacy) -> Option<Ballot> {
         let Consensus { raft, stop_signal, options, .. } = &*self.consensus;
-        // Every voter had entries once. One without has lost them, and would elect a server that lacks them too.
-        if stop_signal.stopped().is_some() || self.consensus.metrics(|metrics| metrics.last_log_index.is_none()) {
+        // Every voter had entries once. One without has lost them, and would elect a server that
+        // lacks them too.
+        if stop_signal.stopped().is_some()
+            || self.consensus.metrics(|metrics| metrics.last_log_index.is_none())
+        {
             return None;
         }
         let (vote, last_log_id) = (Vote::new(candidacy.term, candidate), candidacy.last.map(id_of));
@@ -138,8 +164,12 @@ impl Elections {
         } else if self.is_leader_gone().await {
             self.end_lease().await;
             let response = raft.pre_vote(request).await.ok()?;
-            // Of two equal servers that campaign at once only the lower id goes on, or each would vote for itself.
-            if response.last_log_id == last_log_id && options.node_id < candidate && self.is_campaigning() {
+            // Of two equal servers that campaign at once only the lower id goes on, or each would
+            // vote for itself.
+            if response.last_log_id == last_log_id
+                && options.node_id < candidate
+                && self.is_campaigning()
+            {
                 return None;
             }
             response
@@ -160,7 +190,8 @@ impl Elections {
         if to == self.consensus.options.node_id && !self.may_campaign.load(Ordering::Relaxed) {
             return;
         }
-        let request = TransferLeaderRequest::new(Vote::new_committed(term, leader), to, last.map(id_of));
+        let request =
+            TransferLeaderRequest::new(Vote::new_committed(term, leader), to, last.map(id_of));
         if let Ok(Err(error)) = self.consensus.raft.handle_transfer_leader(request).await {
             tracing::warn!(leader, %error, "failed to take over the leadership");
         }

@@ -1,4 +1,5 @@
-//! Fetches the events that this server never had, since its state came as a snapshot, from servers that have them.
+//! Fetches the events that this server never had, since its state came as a snapshot, from servers
+//! that have them.
 
 use std::{
     collections::VecDeque,
@@ -31,7 +32,8 @@ pub const EVENTS: Method<EventSeq, Option<Vec<Event>>> =
 const GAP_END: Method<EventSeq, Option<EventSeq>> =
     Method::new("raft/events-gap-end", Channel::Bulk).timeout(Duration::from_secs(10));
 
-/// Fills this server's gaps and answers the others. Once this is dropped, no handler keeps `history` open.
+/// Fills this server's gaps and answers the others. Once this is dropped, no handler keeps
+/// `history` open.
 pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
     let Some(peers) = &consensus.peers else { return };
     consensus.answer(&EVENTS, &Arc::downgrade(&history), page);
@@ -42,7 +44,8 @@ pub async fn run(consensus: Arc<Consensus>, history: Arc<History>) {
         ready(history.upgrade().and_then(|history| history.chain_head(at)))
     });
     history.events.set_fetching(true);
-    // The gaps that no server could fill when all answered. One that falls silent afterwards keeps no reader waiting.
+    // The gaps that no server could fill when all answered. One that falls silent afterwards keeps
+    // no reader waiting.
     let mut lost = Vec::new();
     loop {
         let missing = history.events.missing();
@@ -68,7 +71,8 @@ async fn page(history: Weak<History>, _: u64, after: EventSeq) -> Option<Vec<Eve
     spawn_blocking(read).await.ok()?
 }
 
-/// A failed read is no empty page: what every server says that it lacks is given up, and then deleted everywhere.
+/// A failed read is no empty page: what every server says that it lacks is given up, and then
+/// deleted everywhere.
 pub(crate) fn answer_of(read: Result<Vec<Event>, EventsError>) -> Option<Vec<Event>> {
     match read {
         Ok(events) => Some(events),
@@ -80,8 +84,9 @@ pub(crate) fn answer_of(read: Result<Vec<Event>, EventsError>) -> Option<Vec<Eve
     }
 }
 
-/// The first events of `gap` that `server` has, and the one that they follow; `None` if it cannot say. The server may have a smaller gap
-/// of its own there: the archive passes over what is not fetched, and all servers then delete it.
+/// The first events of `gap` that `server` has, and the one that they follow; `None` if it cannot
+/// say. The server may have a smaller gap of its own there: the archive passes over what is not
+/// fetched, and all servers then delete it.
 async fn next_page(consensus: &Consensus, server: u64, gap: Gap) -> Option<(EventSeq, Vec<Event>)> {
     let page = consensus.call(server, &EVENTS, &gap.after).await??;
     if page.is_empty()
@@ -94,18 +99,28 @@ async fn next_page(consensus: &Consensus, server: u64, gap: Gap) -> Option<(Even
     Some((gap.after, page))
 }
 
-/// Returns whether all servers that were asked gave their events intact, or said that they lack them.
-async fn fill(consensus: &Consensus, peers: &Peers, history: &Arc<History>, missing: &[Gap]) -> io::Result<bool> {
+/// Returns whether all servers that were asked gave their events intact, or said that they lack
+/// them.
+async fn fill(
+    consensus: &Consensus,
+    peers: &Peers,
+    history: &Arc<History>,
+    missing: &[Gap],
+) -> io::Result<bool> {
     let mut all_answered = true;
     for mut gap in missing.iter().copied() {
-        // The events of a server that has diverged form a chain too, but one that ends elsewhere. Those that cannot say come last.
+        // The events of a server that has diverged form a chain too, but one that ends elsewhere.
+        // Those that cannot say come last.
         let (ours, mut sources) = (history.chain_head(gap.up_to), VecDeque::new());
-        let ask = |server| async move { (server, consensus.call(server, &CHAIN_HEAD, &gap.up_to).await) };
+        let ask =
+            |server| async move { (server, consensus.call(server, &CHAIN_HEAD, &gap.up_to).await) };
         for (server, head) in join_all(peers.others().into_iter().map(ask)).await {
             match (head, ours) {
                 (None, _) => all_answered = false,
                 (Some(Some(theirs)), Some(ours)) if theirs == ours => sources.push_front(server),
-                (Some(Some(_)), Some(_)) => tracing::debug!(server, "events of another server lead to another state"),
+                (Some(Some(_)), Some(_)) => {
+                    tracing::debug!(server, "events of another server lead to another state")
+                }
                 (Some(_), _) => sources.push_back(server),
             }
         }

@@ -1,6 +1,8 @@
-//! The feed of applied changes: every batch once, in order, shared by all subscribers. Bounded in bytes ([`Options::feed_bytes_max`]): a
-//! subscriber that falls behind by more starts over from a view. While it does, the batches that it needs next are kept, and where they
-//! are too many, applying waits for it: so each start comes to its end, whatever the load. Knows nothing of its subscribers.
+//! The feed of applied changes: every batch once, in order, shared by all subscribers. Bounded in
+//! bytes ([`Options::feed_bytes_max`]): a subscriber that falls behind by more starts over from a
+//! view. While it does, the batches that it needs next are kept, and where they are too many,
+//! applying waits for it: so each start comes to its end, whatever the load. Knows nothing of its
+//! subscribers.
 //!
 //! [`Options::feed_bytes_max`]: super::Options::feed_bytes_max
 
@@ -19,8 +21,8 @@ use tokio::{
 use super::{Node, View, wake_limit::WakeLimit};
 use swell_model::change::AppliedBatch;
 
-/// How long batches are kept for a subscriber that starts, beyond the bound. Several times what it takes to read a fleet of 50,000 targets
-/// with 20 pipelines each.
+/// How long batches are kept for a subscriber that starts, beyond the bound. Several times what it
+/// takes to read a fleet of 50,000 targets with 20 pipelines each.
 const START_MAX: Duration = Duration::from_secs(120);
 
 /// Bytes for which an event counts: most have fewer.
@@ -48,7 +50,8 @@ struct Shared {
     taken: Notify,
 }
 
-/// The items that some subscriber has not taken, numbered in the order in which they were published.
+/// The items that some subscriber has not taken, numbered in the order in which they were
+/// published.
 #[derive(Debug, Default)]
 struct Queue {
     /// With the bytes for which each counts.
@@ -89,7 +92,8 @@ impl Queue {
         if subscriber.next < self.first {
             return Err(Missed(self.first - subscriber.next));
         }
-        let item = self.items.get((subscriber.next - self.first) as usize).map(|(item, _)| item.clone());
+        let item =
+            self.items.get((subscriber.next - self.first) as usize).map(|(item, _)| item.clone());
         subscriber.next += u64::from(item.is_some());
         if subscriber.next == end {
             subscriber.starting_since = None;
@@ -97,17 +101,22 @@ impl Queue {
         Ok(item)
     }
 
-    /// Drops what all subscribers have taken, and the oldest items beyond `bytes_max`. Where a subscriber that starts needs those, they
-    /// stay, and the time is returned until which they do.
+    /// Drops what all subscribers have taken, and the oldest items beyond `bytes_max`. Where a
+    /// subscriber that starts needs those, they stay, and the time is returned until which they do.
     fn trim(&mut self, bytes_max: usize, now: Instant) -> Option<Instant> {
-        let slowest = self.subscribers.values().map(|subscriber| subscriber.next).min().unwrap_or(u64::MAX);
+        let slowest =
+            self.subscribers.values().map(|subscriber| subscriber.next).min().unwrap_or(u64::MAX);
         while let Some((_, bytes)) = self.items.front() {
             if self.first >= slowest {
                 if self.bytes <= bytes_max || self.items.len() == 1 {
                     return None;
                 }
-                let needy = self.subscribers.values().filter(|subscriber| subscriber.next <= self.first);
-                let kept_until = needy.filter_map(|subscriber| subscriber.starting_since).max().map(|since| since + START_MAX);
+                let needy =
+                    self.subscribers.values().filter(|subscriber| subscriber.next <= self.first);
+                let kept_until = needy
+                    .filter_map(|subscriber| subscriber.starting_since)
+                    .max()
+                    .map(|since| since + START_MAX);
                 if kept_until.is_some_and(|until| until > now) {
                     return kept_until;
                 }
@@ -122,11 +131,16 @@ impl Queue {
 
 impl Publisher {
     pub fn new(bytes_max: usize) -> Self {
-        Self(Arc::new(Shared { bytes_max, queue: Mutex::default(), end: watch::Sender::new(0), taken: Notify::new() }))
+        Self(Arc::new(Shared {
+            bytes_max,
+            queue: Mutex::default(),
+            end: watch::Sender::new(0),
+            taken: Notify::new(),
+        }))
     }
 
-    /// Call after the batch was committed: a subscriber may read state as soon as it hears of it. `written_bytes` is the size of the
-    /// batch's records in state.
+    /// Call after the batch was committed: a subscriber may read state as soon as it hears of it.
+    /// `written_bytes` is the size of the batch's records in state.
     pub fn applied(&self, batch: AppliedBatch, written_bytes: usize) {
         if !(batch.changes.is_empty() && batch.events.is_empty()) {
             let bytes = written_bytes + EVENT_BYTES * batch.events.len();
@@ -138,8 +152,8 @@ impl Publisher {
         self.publish(Published::Installed, 0);
     }
 
-    /// Waits while too many batches are kept for a subscriber that starts, for [`START_MAX`] after its start at most. Call before a batch
-    /// is applied.
+    /// Waits while too many batches are kept for a subscriber that starts, for [`START_MAX`] after
+    /// its start at most. Call before a batch is applied.
     pub async fn ready(&self) {
         loop {
             let Some(until) = self.queue().trim(self.0.bytes_max, Instant::now()) else { return };
@@ -176,7 +190,8 @@ impl Publisher {
 
 /// One item of the feed.
 pub enum FeedItem {
-    /// Forget what was derived and derive it anew from this view; batches after it follow. Always the first item.
+    /// Forget what was derived and derive it anew from this view; batches after it follow. Always
+    /// the first item.
     StartOver(View),
     /// The batch that was applied next.
     Applied(Arc<AppliedBatch>),
@@ -200,14 +215,23 @@ impl ChangeFeed {
         let subscriber = queue.subscribers_so_far;
         drop(queue);
         let published = publisher.0.end.subscribe();
-        Self { node, publisher: publisher.clone(), subscriber, published, seen: None, wake_limit: WakeLimit::new(Instant::now()) }
+        Self {
+            node,
+            publisher: publisher.clone(),
+            subscriber,
+            published,
+            seen: None,
+            wake_limit: WakeLimit::new(Instant::now()),
+        }
     }
 
     /// Waits for the next item, which under load may be some milliseconds old by then. Cancel safe.
     ///
-    /// Never `None`, since a subscription keeps the publisher alive: once the node has stopped it waits forever. [`Node::stopped`] tells of that.
+    /// Never `None`, since a subscription keeps the publisher alive: once the node has stopped it
+    /// waits forever. [`Node::stopped`] tells of that.
     pub async fn next(&mut self) -> Option<FeedItem> {
-        // A subscriber with a backlog never waits below, and would keep its thread from all other tasks.
+        // A subscriber with a backlog never waits below, and would keep its thread from all other
+        // tasks.
         tokio::task::consume_budget().await;
         let Some(seen) = self.seen else { return Some(self.start_over()) };
         loop {
@@ -223,15 +247,19 @@ impl ChangeFeed {
                 Ok(Some(Published::Installed)) => return Some(self.start_over()),
                 Ok(None) => self.woken().await?,
                 Err(Missed(missed)) => {
-                    tracing::warn!(missed, "subscriber of the change feed fell behind, starting over");
+                    tracing::warn!(
+                        missed,
+                        "subscriber of the change feed fell behind, starting over"
+                    );
                     return Some(self.start_over());
                 }
             }
         }
     }
 
-    /// Waits for the next item and takes those that follow it without a wait, `max` in all. [`FeedItem::StartOver`] ends a chunk: batches are
-    /// kept for a subscriber that starts only until it has asked for all of them. Cancel safe.
+    /// Waits for the next item and takes those that follow it without a wait, `max` in all.
+    /// [`FeedItem::StartOver`] ends a chunk: batches are kept for a subscriber that starts only
+    /// until it has asked for all of them. Cancel safe.
     pub async fn next_chunk(&mut self, max: usize) -> Option<Vec<FeedItem>> {
         let mut items = vec![self.next().await?];
         while items.len() < max

@@ -10,9 +10,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use swell_storage::{EventStore, StateStore, StorageError, checkpoint::SnapshotStore, log::RaftLog, state::StateDb};
+use swell_storage::{
+    EventStore, StateStore, StorageError, checkpoint::SnapshotStore, log::RaftLog, state::StateDb,
+};
 
-use crate::{error::Error, format::decode_id, machine::last_event, options::Options, stop_signal::StopSignal, types::LogId};
+use crate::{
+    error::Error, format::decode_id, machine::last_event, options::Options,
+    stop_signal::StopSignal, types::LogId,
+};
 
 pub(super) const LOG: &str = "raft";
 pub(super) const STATE: &str = "state";
@@ -33,7 +38,8 @@ pub struct Opened {
     pub events: EventStore,
 }
 
-/// Opens what is in the folder, and makes sure that its parts belong together. The log first: its lock guards the folder.
+/// Opens what is in the folder, and makes sure that its parts belong together. The log first: its
+/// lock guards the folder.
 pub fn open(options: &Options) -> Result<Opened, Error> {
     let data_dir = &options.data_dir;
     if data_dir.join(LOG).join(OUTDATED).exists() {
@@ -49,33 +55,44 @@ pub fn open_parts(data_dir: &Path) -> Result<Opened, Error> {
     let snapshots = SnapshotStore::open(&data_dir.join(SNAPSHOTS))?;
     let events = EventStore::open(&data_dir.join(EVENTS))?;
     let (held, purged) = log.bounds();
-    let damaged = |error: io::Error| StorageError::Damaged { path: log.path().to_owned(), cause: error.to_string() };
+    let damaged = |error: io::Error| StorageError::Damaged {
+        path: log.path().to_owned(),
+        cause: error.to_string(),
+    };
     let purged: Option<LogId> = purged.as_deref().map(decode_id).transpose().map_err(damaged)?;
     let purged = purged.map(|id| id.index);
     let bounds = LogBounds { end: held.last().or(purged), purged };
     reconcile(bounds, &state, &snapshots, log.path())?;
     recover_events(bounds, &state, &snapshots, &events)?;
-    // openraft purges a log that ends before state. A server that is behind could then get neither the entries nor a snapshot with them.
+    // openraft purges a log that ends before state. A server that is behind could then get neither
+    // the entries nor a snapshot with them.
     let applied = state.current().applied().map(|applied| applied.index);
-    if applied > bounds.end && snapshots.newest()?.is_some_and(|newest| Some(newest.manifest().applied) < applied) {
+    if applied > bounds.end
+        && snapshots.newest()?.is_some_and(|newest| Some(newest.manifest().applied) < applied)
+    {
         events.sync()?;
         snapshots.finish(&snapshots.begin(&state.current())?)?;
     }
     Ok(Opened { log, state, snapshots, events })
 }
 
-/// Notes that the log lacks acknowledged entries, which the next leader may not know, and returns the error that says so.
+/// Notes that the log lacks acknowledged entries, which the next leader may not know, and returns
+/// the error that says so.
 pub fn mark_outdated(options: &Options) -> Error {
     let log = options.data_dir.join(LOG);
-    if let Err(error) = File::create(log.join(OUTDATED)).and_then(|_| File::open(&log)?.sync_all()) {
+    if let Err(error) = File::create(log.join(OUTDATED)).and_then(|_| File::open(&log)?.sync_all())
+    {
         tracing::error!(%error, log = %log.display(), "failed to mark the log as outdated");
     }
     Error::Outdated { server: options.node_id, log }
 }
 
-/// Reads all of state once, on a thread of its own, so that damage is found soon and a start does not wait for it. It takes a fifth of one
-/// processor: agents that come back need the others.
-pub fn verify_in_background(state: Arc<StateDb>, stop_signal: Arc<StopSignal>) -> Result<JoinHandle<()>, Error> {
+/// Reads all of state once, on a thread of its own, so that damage is found soon and a start does
+/// not wait for it. It takes a fifth of one processor: agents that come back need the others.
+pub fn verify_in_background(
+    state: Arc<StateDb>,
+    stop_signal: Arc<StopSignal>,
+) -> Result<JoinHandle<()>, Error> {
     const PAUSE_MAX: Duration = Duration::from_millis(100);
     let verify = move || {
         let resumed = Cell::new(Instant::now());
@@ -101,17 +118,26 @@ struct LogBounds {
     purged: Option<u64>,
 }
 
-/// Makes sure that the log, state and snapshots of a folder belong together, before anything reads them.
+/// Makes sure that the log, state and snapshots of a folder belong together, before anything reads
+/// them.
 ///
-/// - State behind what was purged from the log: the entries between are gone; the newest snapshot that covers them takes the
-///   state's place. openraft would go on without noticing.
-/// - The log ends before what it had on disk when state was written: acknowledged entries are missing. State that is only ahead of
-///   the log is healthy: openraft applies what a quorum of other servers has on disk.
-/// - State and log behind the newest snapshot: it came from another server and was not installed to the end; it is now.
+/// - State behind what was purged from the log: the entries between are gone; the newest snapshot
+///   that covers them takes the state's place. openraft would go on without noticing.
+/// - The log ends before what it had on disk when state was written: acknowledged entries are
+///   missing. State that is only ahead of the log is healthy: openraft applies what a quorum of
+///   other servers has on disk.
+/// - State and log behind the newest snapshot: it came from another server and was not installed to
+///   the end; it is now.
 ///
 /// # Errors
-/// [`StorageError::LogLost`] and [`StorageError::StateBehindLog`], which name the folders and the way out.
-fn reconcile(log: LogBounds, state: &StateStore, snapshots: &SnapshotStore, log_path: &Path) -> Result<(), StorageError> {
+/// [`StorageError::LogLost`] and [`StorageError::StateBehindLog`], which name the folders and the
+/// way out.
+fn reconcile(
+    log: LogBounds,
+    state: &StateStore,
+    snapshots: &SnapshotStore,
+    log_path: &Path,
+) -> Result<(), StorageError> {
     let db = state.current();
     let recorded = db.applied();
     let applied = recorded.as_ref().map(|applied| applied.index);
@@ -119,7 +145,9 @@ fn reconcile(log: LogBounds, state: &StateStore, snapshots: &SnapshotStore, log_
     let newest = snapshots.newest()?;
     let covered = newest.as_ref().map(|snapshot| snapshot.manifest().applied);
     if log.purged > applied {
-        let Some(snapshot) = newest.filter(|snapshot| Some(snapshot.manifest().applied) >= log.purged) else {
+        let Some(snapshot) =
+            newest.filter(|snapshot| Some(snapshot.manifest().applied) >= log.purged)
+        else {
             return Err(StorageError::StateBehindLog {
                 state: db.path().to_owned(),
                 applied: applied.unwrap_or(0),
@@ -148,8 +176,9 @@ fn reconcile(log: LogBounds, state: &StateStore, snapshots: &SnapshotStore, log_
     Ok(())
 }
 
-/// Makes sure that every event that state shows is there, or that a gap says so. A power loss may take the events' tail and leave state:
-/// then an older state takes its place, and applying from there writes the events again.
+/// Makes sure that every event that state shows is there, or that a gap says so. A power loss may
+/// take the events' tail and leave state: then an older state takes its place, and applying from
+/// there writes the events again.
 ///
 /// # Errors
 /// When a database fails.

@@ -1,5 +1,5 @@
-//! Encodings of what consensus keeps on disk, in types of our own: openraft's types change between its versions, and these must not. The
-//! golden bytes in the tests notice a change.
+//! Encodings of what consensus keeps on disk, in types of our own: openraft's types change between
+//! its versions, and these must not. The golden bytes in the tests notice a change.
 
 use std::{
     borrow::Cow,
@@ -91,7 +91,11 @@ pub fn decode_vote(bytes: &[u8]) -> io::Result<Vote> {
 }
 
 pub fn vote_record(vote: &Vote) -> VoteRecord {
-    VoteRecord { term: vote.leader_id.term, node: vote.leader_id.voted_for, elected: vote.committed }
+    VoteRecord {
+        term: vote.leader_id.term,
+        node: vote.leader_id.voted_for,
+        elected: vote.committed,
+    }
 }
 
 pub fn vote_of(VoteRecord { term, node, elected }: VoteRecord) -> Vote {
@@ -109,8 +113,12 @@ pub fn decode_entry(bytes: &[u8]) -> io::Result<Entry> {
 pub fn entry_record(entry: &Entry) -> EntryRecord<'_> {
     let (payload, ticket) = match &entry.payload {
         EntryPayload::Blank => (PayloadRecord::Blank, Ticket::default()),
-        EntryPayload::Normal(group) => (PayloadRecord::Commands(Cow::Borrowed(group.commands.as_slice())), group.ticket),
-        EntryPayload::Membership(members) => (PayloadRecord::Members(members_record(members)), Ticket::default()),
+        EntryPayload::Normal(group) => {
+            (PayloadRecord::Commands(Cow::Borrowed(group.commands.as_slice())), group.ticket)
+        }
+        EntryPayload::Membership(members) => {
+            (PayloadRecord::Members(members_record(members)), Ticket::default())
+        }
     };
     EntryRecord { id: id_record(entry.log_id), payload, ticket }
 }
@@ -118,7 +126,9 @@ pub fn entry_record(entry: &Entry) -> EntryRecord<'_> {
 pub fn entry_of(EntryRecord { id, payload, ticket }: EntryRecord<'_>) -> io::Result<Entry> {
     let payload = match payload {
         PayloadRecord::Blank => EntryPayload::Blank,
-        PayloadRecord::Commands(commands) => EntryPayload::Normal(Commands { ticket, commands: commands.into_owned().into() }),
+        PayloadRecord::Commands(commands) => {
+            EntryPayload::Normal(Commands { ticket, commands: commands.into_owned().into() })
+        }
         PayloadRecord::Members(members) => EntryPayload::Membership(members_of(members)?),
     };
     Ok(Entry { log_id: id_of(id), payload })
@@ -138,9 +148,13 @@ pub fn decode_position(bytes: &[u8]) -> io::Result<Position> {
     Ok(Position { last: last.map(id_of), membership })
 }
 
-/// The position of a server that is the only voter and has applied the entries up to `index`, all of its first term.
+/// The position of a server that is the only voter and has applied the entries up to `index`, all
+/// of its first term.
 pub fn sole_voter(node: u64, index: u64) -> io::Result<Vec<u8>> {
-    let members = MembersRecord { voters: vec![BTreeSet::from([node])], nodes: BTreeMap::from([(node, String::new())]) };
+    let members = MembersRecord {
+        voters: vec![BTreeSet::from([node])],
+        nodes: BTreeMap::from([(node, String::new())]),
+    };
     encode(&PositionRecord {
         last: Some(IdRecord { term: 1, index }),
         members_since: Some(IdRecord { term: 1, index: 1 }),
@@ -178,8 +192,10 @@ fn members_of(record: MembersRecord) -> io::Result<openraft::Membership<u64, Bas
     if record.voters.is_empty() && record.nodes.is_empty() {
         return Ok(openraft::Membership::default());
     }
-    let nodes: BTreeMap<u64, BasicNode> = record.nodes.into_iter().map(|(id, addr)| (id, BasicNode { addr })).collect();
-    openraft::Membership::new(record.voters, nodes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    let nodes: BTreeMap<u64, BasicNode> =
+        record.nodes.into_iter().map(|(id, addr)| (id, BasicNode { addr })).collect();
+    openraft::Membership::new(record.voters, nodes)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 #[cfg(test)]
@@ -196,7 +212,9 @@ mod tests {
     const GOLDEN: &str = include_str!("golden.txt");
 
     fn members() -> openraft::Membership<u64, BasicNode> {
-        let nodes = (1..=3).map(|id| (id, BasicNode { addr: format!("10.0.0.{id}:7071") })).collect::<BTreeMap<_, _>>();
+        let nodes = (1..=3)
+            .map(|id| (id, BasicNode { addr: format!("10.0.0.{id}:7071") }))
+            .collect::<BTreeMap<_, _>>();
         openraft::Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap()
     }
 
@@ -206,7 +224,11 @@ mod tests {
 
     fn command() -> Command {
         Command {
-            action: RepositoryAction::Create { name: "site".parse().unwrap(), default_branch: "main".into() }.into(),
+            action: RepositoryAction::Create {
+                name: "site".parse().unwrap(),
+                default_branch: "main".into(),
+            }
+            .into(),
             principal: Principal::new(Role::Developer, "ada"),
             at: Timestamp(5),
             monotonic: Default::default(),
@@ -224,7 +246,8 @@ mod tests {
             membership: Membership::new(Some(LogId::new_term_index(1, 0)), members()),
         };
         let vote = Vote { leader_id: LeaderId { term: 2, voted_for: 3 }, committed: true };
-        let commands = |ticket| EntryPayload::Normal(Commands { ticket, commands: vec![command()].into() });
+        let commands =
+            |ticket| EntryPayload::Normal(Commands { ticket, commands: vec![command()].into() });
         let entries = [
             EntryPayload::Blank,
             commands(Ticket::default()),
@@ -236,8 +259,15 @@ mod tests {
             ("vote", encode_vote(&vote).unwrap()),
             ("position", encode_position(&position).unwrap()),
         ];
-        written.extend((7..).zip(entries).map(|(index, payload)| ("entry", encode_entry(&entry(index, payload)).unwrap())));
-        let written: String = written.iter().map(|(what, bytes)| format!("{what} {}\n", hex::encode(bytes))).collect();
+        written.extend(
+            (7..)
+                .zip(entries)
+                .map(|(index, payload)| ("entry", encode_entry(&entry(index, payload)).unwrap())),
+        );
+        let written: String = written
+            .iter()
+            .map(|(what, bytes)| format!("{what} {}\n", hex::encode(bytes)))
+            .collect();
         println!("{written}");
         for line in GOLDEN.lines() {
             let (what, bytes) = line.split_once(' ').unwrap();
@@ -252,6 +282,9 @@ mod tests {
         }
         assert_eq!(written, GOLDEN);
         assert_eq!(decode_position(&encode_position(&position).unwrap()).unwrap(), position);
-        assert_eq!(decode_position(&encode_position(&Position::default()).unwrap()).unwrap(), Position::default());
+        assert_eq!(
+            decode_position(&encode_position(&Position::default()).unwrap()).unwrap(),
+            Position::default()
+        );
     }
 }

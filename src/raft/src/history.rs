@@ -1,4 +1,5 @@
-//! Where this server's chain of events ends, by which servers compare their histories. Knows nothing of who asks.
+//! Where this server's chain of events ends, by which servers compare their histories. Knows
+//! nothing of who asks.
 
 use std::time::Duration;
 
@@ -17,14 +18,18 @@ pub struct History {
 }
 
 impl History {
-    /// The hash over all events up to `at`, if this server knows it. Does not look for the event `at` itself, which a server that has
-    /// diverged may lack.
+    /// The hash over all events up to `at`, if this server knows it. Does not look for the event
+    /// `at` itself, which a server that has diverged may lack.
     pub fn chain_head(&self, at: EventSeq) -> Option<Digest> {
         if swell_system::crash::setting("survey::other_chain") != 0 {
             return Some(Digest::default());
         }
         let view = self.state.view();
         let cluster = Cluster::load(&view).ok().filter(|_| view.applied() >= at.index)?;
-        if cluster.last_event <= at { Some(cluster.event_head) } else { Some(self.events.range(at, 1).ok()?.first()?.previous) }
+        if cluster.last_event <= at {
+            Some(cluster.event_head)
+        } else {
+            Some(self.events.range(at, 1).ok()?.first()?.previous)
+        }
     }
 }

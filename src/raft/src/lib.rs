@@ -1,17 +1,23 @@
-//! Consensus: openraft over storage, the network between servers, and the node as everyone else sees it. Nothing outside knows openraft.
+//! Consensus: openraft over storage, the network between servers, and the node as everyone else
+//! sees it. Nothing outside knows openraft.
 //!
 //! - `node`: the node as everyone else sees it: propose, read, follow
-//! - `options`, `status`, `stop_signal`, `error`: how it is tuned, whether it leads, and why it stopped
+//! - `options`, `status`, `stop_signal`, `error`: how it is tuned, whether it leads, and why it
+//!   stopped
 //! - `proposer`: groups waiting commands into log entries
-//! - `writes`, `progress`, `clocks`: gets an entry into the log once, whoever leads, with the time of the majority
+//! - `writes`, `progress`, `clocks`: gets an entry into the log once, whoever leads, with the time
+//!   of the majority
 //! - `reads`: linearizable reads on any server
 //! - `members`: who takes part, and who leads
 //! - `consensus`: the running instance of openraft, which those share
 //! - `folder`: opens the databases
 //! - `machine`: applies entries, takes and installs snapshots
-//! - `feed`, `wake_limit`: applied changes, for projections and actors, and how often those are woken
-//! - `log_store`, `recent`, `log_size`: openraft's log storage, its newest entries in memory, and its bound in bytes
-//! - `messages`, `network`, `replica`, `elections`: Raft between servers, its sender, and who answers
+//! - `feed`, `wake_limit`: applied changes, for projections and actors, and how often those are
+//!   woken
+//! - `log_store`, `recent`, `log_size`: openraft's log storage, its newest entries in memory, and
+//!   its bound in bytes
+//! - `messages`, `network`, `replica`, `elections`: Raft between servers, its sender, and who
+//!   answers
 //! - `appends`: when a follower hears of commits, and which answers count
 //! - `snapshot_files`, `event_backfill`: state and events for a server that was away for long
 //! - `types`, `format`: openraft with our types, and what is kept of it on disk

@@ -1,4 +1,5 @@
-//! Bounds the log in bytes. openraft counts entries, and one entry may have a thousand times the bytes of another.
+//! Bounds the log in bytes. openraft counts entries, and one entry may have a thousand times the
+//! bytes of another.
 
 use std::sync::Arc;
 
@@ -29,13 +30,18 @@ impl LogParts {
         }
     }
 
-    /// Takes a snapshot with each whole part, and purges the part before, as far as a snapshot covers it.
+    /// Takes a snapshot with each whole part, and purges the part before, as far as a snapshot
+    /// covers it.
     pub async fn purge(self, consensus: Arc<Consensus>) {
         let (mut ends, mut before) = (self.end.subscribe(), 0);
         while let Ok(end) = ends.wait_for(|end| *end != before).await.map(|end| *end) {
-            let covered = consensus.metrics(|metrics| metrics.snapshot).map_or(0, |snapshot| snapshot.index.min(before));
+            let covered = consensus
+                .metrics(|metrics| metrics.snapshot)
+                .map_or(0, |snapshot| snapshot.index.min(before));
             let trigger = consensus.raft.trigger();
-            if (covered > 0 && trigger.purge_log(covered).await.is_err()) || trigger.snapshot().await.is_err() {
+            if (covered > 0 && trigger.purge_log(covered).await.is_err())
+                || trigger.snapshot().await.is_err()
+            {
                 return;
             }
             before = end;

@@ -39,8 +39,8 @@ pub struct LogStore {
     election_timeout: Duration,
     /// The index after the last entry that was appended since the start.
     pub end: watch::Sender<u64>,
-    /// Whether there is one voter, as the newest membership that was appended says. Then consensus has nothing to do while an entry is
-    /// synced: there is nobody to send it to.
+    /// Whether there is one voter, as the newest membership that was appended says. Then consensus
+    /// has nothing to do while an entry is synced: there is nobody to send it to.
     is_sole_voter: bool,
     /// The index after the last entry that this clone read for its follower.
     next_to_send: u64,
@@ -64,15 +64,16 @@ impl LogStore {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Entries that were appended lately, as those to be applied and replicated are, come from memory at once. Others are read off the
-    /// asynchronous threads.
+    /// Entries that were appended lately, as those to be applied and replicated are, come from
+    /// memory at once. Others are read off the asynchronous threads.
     async fn read(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry>> {
         if let Some(entries) = self.recent().read(range.clone(), bytes) {
             return Ok(entries);
         }
         let log = self.log.clone();
-        let read =
-            move || -> io::Result<Vec<Entry>> { log.read(range, bytes)?.iter().map(|entry| decode_entry(entry)).collect() };
+        let read = move || -> io::Result<Vec<Entry>> {
+            log.read(range, bytes)?.iter().map(|entry| decode_entry(entry)).collect()
+        };
         let entries = tokio::task::spawn_blocking(read).await.map_err(io::Error::other).flatten();
         entries.inspect_err(|error| self.machine.stop_signal.stop(error))
     }
@@ -86,24 +87,36 @@ impl RaftLogReader<Types> for LogStore {
         self.read(half_open(&range), usize::MAX).await
     }
 
-    /// One entry only, unless it continues the last read. A new leader finds the end of a follower's log by bisection and commits nothing
-    /// before, so each of those steps must be small.
+    /// One entry only, unless it continues the last read. A new leader finds the end of a
+    /// follower's log by bisection and commits nothing before, so each of those steps must be
+    /// small.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let entries = self.read(start..end, if start == self.next_to_send { READ_BYTES_MAX } else { 0 }).await?;
+        let entries = self
+            .read(start..end, if start == self.next_to_send { READ_BYTES_MAX } else { 0 })
+            .await?;
         self.next_to_send = start + entries.len() as u64;
         Ok(entries)
     }
 
     /// In pieces: a server that catches up may have its whole log to apply.
-    async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    async fn entries_stream<R>(
+        &mut self,
+        range: R,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let store = &*self;
         let pieces = stream::try_unfold(half_open(&range), move |left| async move {
-            let piece = if left.is_empty() { Vec::new() } else { store.read(left.clone(), READ_BYTES_MAX).await? };
+            let piece = if left.is_empty() {
+                Vec::new()
+            } else {
+                store.read(left.clone(), READ_BYTES_MAX).await?
+            };
             let rest = piece.last().map(|last| last.log_id.index + 1..left.end);
-            io::Result::Ok(rest.map(|rest| (stream::iter(piece.into_iter().map(io::Result::Ok)), rest)))
+            io::Result::Ok(
+                rest.map(|rest| (stream::iter(piece.into_iter().map(io::Result::Ok)), rest)),
+            )
         });
         Box::pin(pieces.try_flatten())
     }
@@ -121,7 +134,9 @@ impl RaftLogStorage<Types> for LogStore {
         let last_purged_log_id: Option<LogId> = purged.as_deref().map(decode_id).transpose()?;
         let last_log_id = match held.clone().last() {
             None => last_purged_log_id,
-            Some(last) => self.read(last..last + 1, usize::MAX).await?.first().map(RaftEntry::log_id),
+            Some(last) => {
+                self.read(last..last + 1, usize::MAX).await?.first().map(RaftEntry::log_id)
+            }
         };
         Ok(LogState { last_purged_log_id, last_log_id })
     }
@@ -136,22 +151,32 @@ impl RaftLogStorage<Types> for LogStore {
         // A voter hears nothing from the winner for two such writes.
         if !self.is_sole_voter && 2 * began.elapsed() > self.election_timeout {
             let hint = "use a faster disk, or raise `election_timeout` on all servers";
-            tracing::warn!(sync_ms = began.elapsed().as_millis() as u64, hint, "disk is too slow for elections");
+            tracing::warn!(
+                sync_ms = began.elapsed().as_millis() as u64,
+                hint,
+                "disk is too slow for elections"
+            );
         }
         saved.map_err(|error| self.machine.stop_signal.stopped_by(error))
     }
 
-    /// Returns once the entries are queued and readable; `flushed` is completed once they are on disk.
+    /// Returns once the entries are queued and readable; `flushed` is completed once they are on
+    /// disk.
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries = entries.into_iter().map(|entry| Ok((encode_entry(&entry)?, entry))).collect::<io::Result<Vec<_>>>()?;
+        let entries = entries
+            .into_iter()
+            .map(|entry| Ok((encode_entry(&entry)?, entry)))
+            .collect::<io::Result<Vec<_>>>()?;
         if let Some(members) = entries.iter().rev().find_map(|(_, entry)| entry.get_membership()) {
             self.is_sole_voter = members.voter_ids().count() == 1;
         }
-        entries.iter().for_each(|(bytes, entry)| self.parts.append(entry.log_id.index, bytes.len()));
+        entries
+            .iter()
+            .for_each(|(bytes, entry)| self.parts.append(entry.log_id.index, bytes.len()));
         let last = entries.last().map(|(_, entry)| entry.log_id.index);
         let entries = {
             let mut recent = self.recent();
@@ -163,8 +188,9 @@ impl RaftLogStorage<Types> for LogStore {
             entries.into_iter().map(note).collect()
         };
         let stop_signal = Arc::clone(&self.machine.stop_signal);
-        let done =
-            Box::new(move |result: Result<(), _>| flushed.io_completed(result.map_err(|error| stop_signal.stopped_by(error))));
+        let done = Box::new(move |result: Result<(), _>| {
+            flushed.io_completed(result.map_err(|error| stop_signal.stopped_by(error)))
+        });
         let appended = match self.is_sole_voter {
             true => self.log.append_here(entries, done).await,
             false => self.log.append(entries, done).await,
@@ -182,8 +208,8 @@ impl RaftLogStorage<Types> for LogStore {
         truncated.map_err(|error| self.machine.stop_signal.stopped_by(error))
     }
 
-    /// What is purged can never be applied again, so events and state are on disk first. A leader sends no heartbeat meanwhile, but as a rule
-    /// the snapshot before has synced them.
+    /// What is purged can never be applied again, so events and state are on disk first. A leader
+    /// sends no heartbeat meanwhile, but as a rule the snapshot before has synced them.
     async fn purge(&mut self, last: LogId) -> io::Result<()> {
         if !self.machine.is_synced(last.index) {
             self.machine.sync().await?;

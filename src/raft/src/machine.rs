@@ -1,6 +1,8 @@
-//! The replicated state machine: applies entries in one transaction a batch, takes snapshots, installs them.
+//! The replicated state machine: applies entries in one transaction a batch, takes snapshots,
+//! installs them.
 //!
-//! The result depends on the entries and on state alone; time and identity arrive inside the commands.
+//! The result depends on the entries and on state alone; time and identity arrive inside the
+//! commands.
 
 use std::{
     io,
@@ -52,7 +54,11 @@ pub(super) fn position(db: &StateDb) -> io::Result<Position> {
 
 /// Where nothing was applied yet, there are no details.
 fn position_of(applied: &Applied) -> io::Result<Position> {
-    if applied.details.is_empty() { Ok(Position::default()) } else { decode_position(&applied.details) }
+    if applied.details.is_empty() {
+        Ok(Position::default())
+    } else {
+        decode_position(&applied.details)
+    }
 }
 
 /// The state machine. Cheap to clone.
@@ -89,8 +95,19 @@ impl Machine {
         let last_event = watch::Sender::new(EventSeq::default());
         let (feed, forgetter) = (Publisher::new(feed_bytes_max), Arc::default());
         let (described, synced_end, progress) = Default::default();
-        let machine =
-            Self { state, snapshots, described, events, synced_end, flushed, last_event, feed, progress, forgetter, stop_signal };
+        let machine = Self {
+            state,
+            snapshots,
+            described,
+            events,
+            synced_end,
+            flushed,
+            last_event,
+            feed,
+            progress,
+            forgetter,
+            stop_signal,
+        };
         machine.announce()?;
         Ok(machine)
     }
@@ -105,13 +122,15 @@ impl Machine {
         Ok(())
     }
 
-    /// Removes events that the cluster agreed to forget. Asked again after each start, since a kill may have left some.
+    /// Removes events that the cluster agreed to forget. Asked again after each start, since a kill
+    /// may have left some.
     fn forget_events(&self, up_to: EventSeq) -> io::Result<()> {
         if up_to == EventSeq::default() {
             return Ok(());
         }
         let mut forgetter = self.forgetter.lock().unwrap_or_else(PoisonError::into_inner);
-        let (events, stop_signal, before) = (self.events.clone(), Arc::clone(&self.stop_signal), forgetter.take());
+        let (events, stop_signal, before) =
+            (self.events.clone(), Arc::clone(&self.stop_signal), forgetter.take());
         let forget = move || {
             if before.is_some_and(|before| before.join().is_err()) {
                 tracing::error!("the thread that removes forgotten events panicked");
@@ -143,7 +162,8 @@ impl Machine {
     pub async fn sync(&self) -> io::Result<()> {
         self.blocking(|machine| {
             let state = machine.state.current();
-            // First: applying goes on meanwhile, and writes the events of an entry before its state.
+            // First: applying goes on meanwhile, and writes the events of an entry before its
+            // state.
             let end = state.applied().map_or(0, |applied| applied.index + 1);
             machine.events.sync()?;
             state.sync()?;
@@ -154,13 +174,21 @@ impl Machine {
     }
 
     /// Runs on a thread that may block; whatever goes wrong there stops the node.
-    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Machine) -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Machine) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         let machine = self.clone();
-        let result = spawn_blocking(move || work(&machine)).await.map_err(io::Error::other).flatten();
+        let result =
+            spawn_blocking(move || work(&machine)).await.map_err(io::Error::other).flatten();
         result.inspect_err(|error| self.stop_signal.stop(error))
     }
 
-    fn apply_batch(&self, mut position: Position, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
+    fn apply_batch(
+        &self,
+        mut position: Position,
+        batch: Vec<EntryResponder<Types>>,
+    ) -> io::Result<()> {
         let db = self.state.current();
         let mut tx = db.transaction();
         let before: Cluster = tx.get(&Key::all()).map_err(io::Error::other)?.unwrap_or_default();
@@ -171,12 +199,17 @@ impl Machine {
             responders.extend(responder);
         }
         applied.index = position.last.map_or(0, |last| last.index);
-        // Before state: whoever dies in between applies the batch again, and writes the same events.
+        // Before state: whoever dies in between applies the batch again, and writes the same
+        // events.
         self.events.append(applied.events.iter().map(Arc::as_ref))?;
         swell_system::crash::point("raft::events_appended");
         let written_bytes = tx.written_bytes();
         let log_flushed = self.flushed.last().map(|last| last.min(applied.index));
-        tx.commit(&Applied { index: applied.index, log_flushed, details: encode_position(&position)? })?;
+        tx.commit(&Applied {
+            index: applied.index,
+            log_flushed,
+            details: encode_position(&position)?,
+        })?;
         let last = applied.events.last().map(|event| event.seq);
         if let Some(last) = last {
             self.events.show_up_to(last);
@@ -193,7 +226,9 @@ impl Machine {
             Change::Cluster(cluster) => Some(cluster.events_archived_to),
             _ => None,
         });
-        if let Some(forgotten) = forgotten.filter(|forgotten| *forgotten > before.events_archived_to) {
+        if let Some(forgotten) =
+            forgotten.filter(|forgotten| *forgotten > before.events_archived_to)
+        {
             self.forget_events(forgotten)?;
         }
         self.feed.applied(applied, written_bytes);
@@ -203,8 +238,8 @@ impl Machine {
         Ok(())
     }
 
-    /// The snapshot counts before it takes the place of state: a server that dies in between finishes it when it starts, see
-    /// `folder::reconcile`.
+    /// The snapshot counts before it takes the place of state: a server that dies in between
+    /// finishes it when it starts, see `folder::reconcile`.
     fn install(&self, snapshot: &SnapshotDir) -> io::Result<()> {
         snapshot.verify()?;
         let kept = self.snapshots.adopt(snapshot)?;
@@ -216,8 +251,9 @@ impl Machine {
         Ok(())
     }
 
-    /// openraft asks several times a second while a server that needs the snapshot is down, and applying waits meanwhile. So only the
-    /// manifest is read each time, and the database is opened once.
+    /// openraft asks several times a second while a server that needs the snapshot is down, and
+    /// applying waits meanwhile. So only the manifest is read each time, and the database is opened
+    /// once.
     fn newest(&self) -> io::Result<Option<Snapshot>> {
         let Some(dir) = self.snapshots.newest()? else { return Ok(None) };
         let mut described = self.described.lock().unwrap_or_else(PoisonError::into_inner);
@@ -260,7 +296,8 @@ pub(super) fn apply_entry(
                 tx.rollback_to_savepoint();
                 answers.push(Err(rejection));
             }
-            // Nothing of the whole batch is committed: this server stops, and applies it again when it is started again.
+            // Nothing of the whole batch is committed: this server stops, and applies it again when
+            // it is started again.
             Err(RuleError::Tables(error)) => return Err(io::Error::other(error)),
         }
     }
@@ -289,12 +326,18 @@ impl RaftStateMachine<Types> for Machine {
     {
         let mut batches = entries.ready_chunks(BATCH_ENTRIES_MAX);
         while let Some(batch) = batches.next().await {
-            let batch = batch.into_iter().collect::<io::Result<Vec<_>>>().inspect_err(|error| self.stop_signal.stop(error))?;
+            let batch = batch
+                .into_iter()
+                .collect::<io::Result<Vec<_>>>()
+                .inspect_err(|error| self.stop_signal.stop(error))?;
             self.feed.ready().await;
-            let position = position(&self.state.current()).inspect_err(|error| self.stop_signal.stop(error))?;
+            let position = position(&self.state.current())
+                .inspect_err(|error| self.stop_signal.stop(error))?;
             if position.membership.membership().nodes().count() == 1 {
-                // No other server waits for a heartbeat, and another thread takes longer to wake up than most batches take.
-                self.apply_batch(position, batch).inspect_err(|error| self.stop_signal.stop(error))?;
+                // No other server waits for a heartbeat, and another thread takes longer to wake up
+                // than most batches take.
+                self.apply_batch(position, batch)
+                    .inspect_err(|error| self.stop_signal.stop(error))?;
             } else {
                 self.blocking(move |machine| machine.apply_batch(position, batch)).await?;
             }
@@ -302,13 +345,19 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    /// The checkpoint is taken here, where nothing is applied beside it; the rest may take its time.
+    /// The checkpoint is taken here, where nothing is applied beside it; the rest may take its
+    /// time.
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let begun = self.blocking(|machine| Ok(machine.snapshots.begin(&machine.state.current())?)).await;
+        let begun =
+            self.blocking(|machine| Ok(machine.snapshots.begin(&machine.state.current())?)).await;
         Builder { machine: self.clone(), begun: Some(begun) }
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotDir) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMeta,
+        snapshot: SnapshotDir,
+    ) -> io::Result<()> {
         self.blocking(move |machine| machine.install(&snapshot)).await
     }
 
@@ -327,8 +376,12 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = SnapshotDir;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let begun = self.begun.take().unwrap_or_else(|| Err(io::Error::other("a snapshot is built once")))?;
-        // A server that lost events with its power goes back to this snapshot: what it covers must be there.
+        let begun = self
+            .begun
+            .take()
+            .unwrap_or_else(|| Err(io::Error::other("a snapshot is built once")))?;
+        // A server that lost events with its power goes back to this snapshot: what it covers must
+        // be there.
         self.machine.sync().await?;
         self.machine.blocking(move |machine| describe(machine.snapshots.finish(&begun)?)).await
     }

@@ -1,5 +1,6 @@
-//! The membership of consensus: reading it, changing it by one server at a time, and handing the leadership over. The leader does each, whichever
-//! server is asked. Knows nothing of whether a change is wise.
+//! The membership of consensus: reading it, changing it by one server at a time, and handing the
+//! leadership over. The leader does each, whichever server is asked. Knows nothing of whether a
+//! change is wise.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +26,8 @@ const TRANSFER_LAG_MAX: u64 = 256;
 const MEMBERS: Method<(), Option<Members>> = Method::new("raft/members", Channel::Calls);
 const CHANGE: Method<(u64, MembersChange), Option<Result<u64, MembersError>>> =
     Method::new("raft/change-members", Channel::Calls);
-const HAND_OVER: Method<u64, Option<Result<(), MembersError>>> = Method::new("raft/hand-over", Channel::Calls);
+const HAND_OVER: Method<u64, Option<Result<(), MembersError>>> =
+    Method::new("raft/hand-over", Channel::Calls);
 
 /// The servers of consensus, as one of them sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,9 +48,11 @@ pub struct Member {
     pub address: String,
     /// False for a learner, which gets the log and does not count.
     pub is_voter: bool,
-    /// Index up to which it has the log on disk. Only the leader knows, once the server has answered it.
+    /// Index up to which it has the log on disk. Only the leader knows, once the server has
+    /// answered it.
     pub matched: Option<u64>,
-    /// Time since the leader sent the last message that it answered; zero for the leader. Only the leader knows.
+    /// Time since the leader sent the last message that it answered; zero for the leader. Only the
+    /// leader knows.
     pub last_contact: Option<Duration>,
 }
 
@@ -90,7 +94,11 @@ impl Members {
         let member = |id: u64, node: &BasicNode| Member {
             address: node.addr.clone(),
             is_voter: membership.voter_ids().any(|voter| voter == id),
-            matched: metrics.replication.as_ref().and_then(|all| *all.get(&id)?).map(|last| last.index),
+            matched: metrics
+                .replication
+                .as_ref()
+                .and_then(|all| *all.get(&id)?)
+                .map(|last| last.index),
             last_contact: metrics.heartbeat.as_ref().and_then(|all| match id == metrics.id {
                 true => Some(Duration::ZERO),
                 false => all.get(&id)?.map(|sent| sent.into_inner().elapsed()),
@@ -111,7 +119,12 @@ impl Members {
         let unknown = |server: &u64| invalid(*server, "is not a member");
         match change {
             MembersChange::AddLearner { server, address } => {
-                let learner = Member { address: address.clone(), is_voter: false, matched: None, last_contact: None };
+                let learner = Member {
+                    address: address.clone(),
+                    is_voter: false,
+                    matched: None,
+                    last_contact: None,
+                };
                 if servers.entry(*server).or_insert(learner).address != *address {
                     return Err(invalid(*server, "is a member with another address"));
                 }
@@ -151,13 +164,20 @@ pub fn serve(consensus: &Arc<Consensus>) {
 /// The members as the leader sees them. Waits no longer than elections take.
 pub async fn read(consensus: &Arc<Consensus>) -> Result<Members, MembersError> {
     let asked = consensus.bounded(ask_leader(consensus, &MEMBERS, (), read_here));
-    Ok(tokio::time::timeout(consensus.options.silence_max(), asked).await.unwrap_or(Err(ProposeError::NoLeader))?)
+    Ok(tokio::time::timeout(consensus.options.silence_max(), asked)
+        .await
+        .unwrap_or(Err(ProposeError::NoLeader))?)
 }
 
 /// Has the leader make `change`, and waits until this server knows, unless it is the one that goes.
-pub async fn change(consensus: &Arc<Consensus>, version: u64, change: MembersChange) -> Result<(), MembersError> {
+pub async fn change(
+    consensus: &Arc<Consensus>,
+    version: u64,
+    change: MembersChange,
+) -> Result<(), MembersError> {
     let stays = change != MembersChange::Remove(consensus.options.node_id);
-    let index = consensus.bounded(ask_leader(consensus, &CHANGE, (version, change), change_here)).await??;
+    let index =
+        consensus.bounded(ask_leader(consensus, &CHANGE, (version, change), change_here)).await??;
     if stays {
         consensus.bounded(consensus.progress.reached(index)).await?;
     }
@@ -168,10 +188,13 @@ pub async fn change(consensus: &Arc<Consensus>, version: u64, change: MembersCha
 pub async fn transfer(consensus: &Arc<Consensus>, to: u64) -> Result<(), MembersError> {
     consensus.bounded(ask_leader(consensus, &HAND_OVER, to, hand_over_here)).await??;
     let mut leadership = consensus.leadership.clone();
-    Ok(consensus.bounded(async { drop(leadership.wait_for(|now| now.leader == Some(to)).await) }).await?)
+    Ok(consensus
+        .bounded(async { drop(leadership.wait_for(|now| now.leader == Some(to)).await) })
+        .await?)
 }
 
-/// Asks every server until one answers as the leader. This one may not know which leads: after its address changed, none reaches it.
+/// Asks every server until one answers as the leader. This one may not know which leads: after its
+/// address changed, none reaches it.
 async fn ask_leader<Q, A, F>(
     consensus: &Arc<Consensus>,
     method: &Method<Q, Option<A>>,
@@ -185,7 +208,9 @@ where
 {
     let request = &request;
     let others = consensus.peers.as_ref().map(|peers| peers.others()).unwrap_or_default();
-    let ask = move |server: u64| retry(move || async move { consensus.call(server, method, request).await.flatten() });
+    let ask = move |server: u64| {
+        retry(move || async move { consensus.call(server, method, request).await.flatten() })
+    };
     let mut asked: FuturesUnordered<_> = others.into_iter().map(ask).collect();
     tokio::select! {
         biased;
@@ -196,7 +221,8 @@ where
 
 /// The members, where this server leads and a majority answered it lately.
 fn as_leader(consensus: &Consensus, metrics: &Metrics) -> Option<Members> {
-    (since_majority(metrics)? < consensus.options.election_timeout_min).then(|| Members::of(metrics))
+    (since_majority(metrics)? < consensus.options.election_timeout_min)
+        .then(|| Members::of(metrics))
 }
 
 async fn read_here(consensus: Arc<Consensus>, (): ()) -> Option<Members> {
@@ -204,10 +230,14 @@ async fn read_here(consensus: Arc<Consensus>, (): ()) -> Option<Members> {
 }
 
 /// Returns the version that has the change.
-async fn change_here(consensus: Arc<Consensus>, (version, change): (u64, MembersChange)) -> Option<Result<u64, MembersError>> {
+async fn change_here(
+    consensus: Arc<Consensus>,
+    (version, change): (u64, MembersChange),
+) -> Option<Result<u64, MembersError>> {
     let (members, last_membership_log_id) = consensus.metrics(|metrics| {
         let id = *metrics.membership_config.log_id();
-        (id == *metrics.committed_membership_config.log_id()).then_some((as_leader(&consensus, metrics)?, id))
+        (id == *metrics.committed_membership_config.log_id())
+            .then_some((as_leader(&consensus, metrics)?, id))
     })?;
     let servers = match members.after(&change) {
         // A leader that was deposed, and does not know yet.
@@ -217,7 +247,8 @@ async fn change_here(consensus: Arc<Consensus>, (version, change): (u64, Members
         Ok(servers) => servers,
         Err(error) => return Some(Err(error)),
     };
-    let voters: BTreeSet<u64> = servers.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect();
+    let voters: BTreeSet<u64> =
+        servers.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect();
     let nodes: BTreeMap<u64, BasicNode> =
         servers.into_iter().map(|(id, member)| (id, BasicNode { addr: member.address })).collect();
     let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id }];
@@ -228,7 +259,9 @@ async fn change_here(consensus: Arc<Consensus>, (version, change): (u64, Members
         let membership = openraft::Membership::new(vec![voters], nodes).ok()?;
         consensus.raft.append_membership(membership, EntryPayload::Blank, unchanged).await
     };
-    let written = written.inspect_err(|error| tracing::debug!(%error, "failed to change the members")).ok()?;
+    let written = written
+        .inspect_err(|error| tracing::debug!(%error, "failed to change the members"))
+        .ok()?;
     Some(Ok(written.log_id.index))
 }
 
@@ -244,12 +277,18 @@ async fn hand_over_here(consensus: Arc<Consensus>, to: u64) -> Option<Result<(),
     let max_wait = consensus.options.election_timeout_min;
     let is_ready = || {
         let member = consensus.metrics(Members::of).servers.remove(&to)?;
-        (member.last_contact? < max_wait && member.matched? + TRANSFER_LAG_MAX >= members.last_index).then_some(())
+        (member.last_contact? < max_wait
+            && member.matched? + TRANSFER_LAG_MAX >= members.last_index)
+            .then_some(())
     };
     if tokio::time::timeout(2 * max_wait, retry(|| std::future::ready(is_ready()))).await.is_err() {
         return Some(Err(invalid(to, "does not answer the leader, or is far behind it")));
     }
     consensus.raft.trigger().transfer_leader(to).await.ok()?;
     let (_, leader) = consensus.leader_after(members.term).await;
-    Some(if leader == to { Ok(()) } else { Err(invalid(to, &format!("did not take over; server {leader} leads"))) })
+    Some(if leader == to {
+        Ok(())
+    } else {
+        Err(invalid(to, &format!("did not take over; server {leader} leads")))
+    })
 }

@@ -1,5 +1,5 @@
-//! The messages of Raft between servers, in types of our own: servers with different versions of openraft must understand each other. None
-//! names its sender, whom the certificate proves.
+//! The messages of Raft between servers, in types of our own: servers with different versions of
+//! openraft must understand each other. None names its sender, whom the certificate proves.
 
 use std::{io, time::Duration};
 
@@ -12,16 +12,19 @@ use tokio_util::{codec::LengthDelimitedCodec, io::StreamReader};
 
 use crate::format::{EntryRecord, IdRecord, VoteRecord};
 
-/// Most bytes of a message with commands. Far above the bounds of groups and appends, since one large command goes alone.
+/// Most bytes of a message with commands. Far above the bounds of groups and appends, since one
+/// large command goes alone.
 pub const COMMANDS_BYTES_MAX: usize = 128 << 20;
 
 /// Followed by frames of [`Append`], and answered by one of [`Appended`] for each.
-pub const APPEND: Method<Replication, Result<(), String>> = Method::new("raft/append", Channel::Consensus);
+pub const APPEND: Method<Replication, Result<(), String>> =
+    Method::new("raft/append", Channel::Consensus);
 /// Answered with `None` by a server that abstains.
 pub const VOTE: Method<Candidacy, Option<Ballot>> = Method::new("raft/vote", Channel::Consensus);
 /// Tells the voters that the leader hands over.
 pub const TRANSFER: Method<Transfer, ()> = Method::new("raft/transfer", Channel::Consensus);
-/// Followed by the bytes of the files, in the order of the manifest. Answered once the snapshot is installed.
+/// Followed by the bytes of the files, in the order of the manifest. Answered once the snapshot is
+/// installed.
 pub const SNAPSHOT: Method<SnapshotOffer, Result<VoteRecord, String>> =
     Method::new("raft/snapshot", Channel::Bulk).timeout(Duration::from_secs(3600));
 
@@ -39,7 +42,8 @@ pub struct Append<'a> {
     pub previous: Option<IdRecord>,
     pub committed: Option<IdRecord>,
     pub entries: Vec<EntryRecord<'a>>,
-    /// Whether a majority answered the leader lately. A leader without one keeps nobody from electing another.
+    /// Whether a majority answered the leader lately. A leader without one keeps nobody from
+    /// electing another.
     pub has_majority: bool,
 }
 
@@ -98,6 +102,8 @@ pub fn frame(message: &impl Serialize) -> io::Result<Bytes> {
 
 /// Decodes the messages of a stream.
 pub fn frames<T: DeserializeOwned>(bytes: ByteStream) -> impl Stream<Item = io::Result<T>> + Send {
-    let frames = LengthDelimitedCodec::builder().max_frame_length(COMMANDS_BYTES_MAX).new_read(StreamReader::new(bytes));
+    let frames = LengthDelimitedCodec::builder()
+        .max_frame_length(COMMANDS_BYTES_MAX)
+        .new_read(StreamReader::new(bytes));
     frames.map(|frame| rmp_serde::from_slice(&frame?).map_err(io::Error::other))
 }

@@ -20,8 +20,9 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
+        StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+        VoteResponse,
     },
 };
 use swell_peers::Peers;
@@ -36,13 +37,15 @@ use crate::{
     consensus::since_majority,
     format::{entry_record, id_of, id_record, vote_of},
     messages::{
-        APPEND, Append, Appended, Candidacy, Replication, SNAPSHOT, SnapshotOffer, TRANSFER, Transfer, VOTE, frame, frames,
+        APPEND, Append, Appended, Candidacy, Replication, SNAPSHOT, SnapshotOffer, TRANSFER,
+        Transfer, VOTE, frame, frames,
     },
     snapshot_files,
     types::{LogId, Metrics, Snapshot, Types, Vote},
 };
 
-/// Most appends that a follower has not answered. Entries that come meanwhile go together in the next.
+/// Most appends that a follower has not answered. Entries that come meanwhile go together in the
+/// next.
 const APPENDS_IN_FLIGHT_MAX: usize = 4;
 /// Time for a follower to answer an append.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(20);
@@ -68,7 +71,11 @@ pub struct Network {
 }
 
 impl Network {
-    pub fn new(peers: Option<Peers>, election_timeout: Duration, log_end: watch::Sender<u64>) -> Self {
+    pub fn new(
+        peers: Option<Peers>,
+        election_timeout: Duration,
+        log_end: watch::Sender<u64>,
+    ) -> Self {
         Self { peers, election_timeout, log_end, metrics: Arc::default(), failing: Arc::default() }
     }
 }
@@ -86,13 +93,17 @@ pub struct Link {
     network: Network,
     to: u64,
     made: Instant,
-    /// Log index of the snapshot that was verified after the server refused it. That reads all files, so it is done once.
+    /// Log index of the snapshot that was verified after the server refused it. That reads all
+    /// files, so it is done once.
     verified: Option<u64>,
 }
 
 impl Link {
     fn peers(&self) -> io::Result<&Peers> {
-        self.network.peers.as_ref().ok_or_else(|| io::Error::other("this node runs without a network"))
+        self.network
+            .peers
+            .as_ref()
+            .ok_or_else(|| io::Error::other("this node runs without a network"))
     }
 
     fn metrics<T>(&self, read: impl FnOnce(&Metrics) -> Option<T>) -> Option<T> {
@@ -103,8 +114,12 @@ impl Link {
     fn noted<T>(&self, result: io::Result<T>) -> Result<T, Unreachable<Types>> {
         let mut failing = self.network.failing.lock().unwrap_or_else(PoisonError::into_inner);
         match &result {
-            Ok(_) if failing.remove(&self.to) => tracing::info!(server = self.to, "server answers again"),
-            Err(error) if failing.insert(self.to) => tracing::warn!(server = self.to, %error, "server does not answer"),
+            Ok(_) if failing.remove(&self.to) => {
+                tracing::info!(server = self.to, "server answers again")
+            }
+            Err(error) if failing.insert(self.to) => {
+                tracing::warn!(server = self.to, %error, "server does not answer")
+            }
             _ => {}
         }
         result.map_err(|error| Unreachable::new(&error))
@@ -113,7 +128,11 @@ impl Link {
     fn replication(&self, vote: &Vote) -> Replication {
         let term = vote.leader_id.term;
         let acknowledged = self.metrics(|metrics| {
-            let matched = metrics.replication.as_ref().filter(|_| metrics.current_term == term)?.get(&self.to)?;
+            let matched = metrics
+                .replication
+                .as_ref()
+                .filter(|_| metrics.current_term == term)?
+                .get(&self.to)?;
             // Nobody becomes a voter before it has an entry.
             let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == self.to);
             matched.map(|id| id.index).or(is_voter.then_some(0))
@@ -136,29 +155,51 @@ impl Link {
         let (outgoing, mut queued) = mpsc::channel(APPENDS_IN_FLIGHT_MAX);
         let mut appends = Appends::default();
         let encoded = self.encode(first, appends.send(first, Instant::now()));
-        let bytes = stream::iter([encoded]).chain(stream::poll_fn(move |context| queued.poll_recv(context))).boxed();
+        let bytes = stream::iter([encoded])
+            .chain(stream::poll_fn(move |context| queued.poll_recv(context)))
+            .boxed();
         let replication = self.replication(&first.vote);
         let opened = async move {
-            let (accepted, bytes) =
-                self.peers()?.stream(self.to, &APPEND, &replication, bytes).await.map_err(io::Error::other)?;
+            let (accepted, bytes) = self
+                .peers()?
+                .stream(self.to, &APPEND, &replication, bytes)
+                .await
+                .map_err(io::Error::other)?;
             accepted.map(|()| frames::<Appended>(bytes)).map_err(io::Error::other)
         };
-        let (log_end, answers) = (self.network.log_end.subscribe(), opened.try_flatten_stream().boxed());
+        let (log_end, answers) =
+            (self.network.log_end.subscribe(), opened.try_flatten_stream().boxed());
         Pipeline { link: self, requests, log_end, outgoing: Some(outgoing), answers, appends }
     }
 
-    async fn ask_for_vote(&self, request: VoteRequest<Types>, is_pre_vote: bool) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    async fn ask_for_vote(
+        &self,
+        request: VoteRequest<Types>,
+        is_pre_vote: bool,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let (term, last) = (request.vote.leader_id.term, request.last_log_id.map(id_record));
-        let candidacy = Candidacy { term, last, is_pre_vote, is_transfer: request.leadership_transfer };
-        let asked = async { self.peers()?.call(self.to, &VOTE, &candidacy).await.map_err(io::Error::other) };
-        let ballot = self.noted(asked.await)?.ok_or_else(|| Unreachable::<Types>::new(&io::Error::other("it abstains")))?;
+        let candidacy =
+            Candidacy { term, last, is_pre_vote, is_transfer: request.leadership_transfer };
+        let asked = async {
+            self.peers()?.call(self.to, &VOTE, &candidacy).await.map_err(io::Error::other)
+        };
+        let ballot = self
+            .noted(asked.await)?
+            .ok_or_else(|| Unreachable::<Types>::new(&io::Error::other("it abstains")))?;
         Ok(VoteResponse::new(vote_of(ballot.vote), ballot.last.map(id_of), ballot.granted))
     }
 
     async fn send_snapshot(&mut self, vote: Vote, snapshot: SnapshotDir) -> io::Result<Vote> {
-        let offer = SnapshotOffer { replication: self.replication(&vote), manifest: snapshot.manifest().clone() };
+        let offer = SnapshotOffer {
+            replication: self.replication(&vote),
+            manifest: snapshot.manifest().clone(),
+        };
         let bytes = snapshot_files::read(&snapshot).await?;
-        let (installed, _) = self.peers()?.stream(self.to, &SNAPSHOT, &offer, bytes).await.map_err(io::Error::other)?;
+        let (installed, _) = self
+            .peers()?
+            .stream(self.to, &SNAPSHOT, &offer, bytes)
+            .await
+            .map_err(io::Error::other)?;
         if installed.is_err() {
             if self.verified.replace(offer.manifest.applied) != Some(offer.manifest.applied) {
                 snapshot_files::log_damage(snapshot).await;
@@ -169,8 +210,9 @@ impl Link {
     }
 }
 
-/// Appends that leave before earlier ones are answered. It takes openraft's requests itself instead of handing them to the connection:
-/// their stream holds a lock that must be free as soon as openraft drops the answers.
+/// Appends that leave before earlier ones are answered. It takes openraft's requests itself instead
+/// of handing them to the connection: their stream holds a lock that must be free as soon as
+/// openraft drops the answers.
 struct Pipeline<'s, S> {
     link: &'s Link,
     requests: S,
@@ -214,14 +256,21 @@ impl<S: Stream<Item = Request> + Unpin> Pipeline<'_, S> {
     }
 
     fn send(&mut self, request: Option<Request>) {
-        let encoded = request.map(|request| self.link.encode(&request, self.appends.send(&request, Instant::now())));
+        let encoded = request
+            .map(|request| self.link.encode(&request, self.appends.send(&request, Instant::now())));
         // Where the connection takes no more, the answers that are still to come say why.
-        self.outgoing.take_if(|outgoing| encoded.is_none_or(|encoded| outgoing.try_send(encoded).is_err()));
+        self.outgoing
+            .take_if(|outgoing| encoded.is_none_or(|encoded| outgoing.try_send(encoded).is_err()));
     }
 }
 
-/// openraft makes a request of each commit as soon as it is asked, so while commits are withheld it is asked only for entries. Cancel safe.
-async fn next_request<S>(requests: &mut S, appends: &Appends, log_end: &mut watch::Receiver<u64>) -> Option<Request>
+/// openraft makes a request of each commit as soon as it is asked, so while commits are withheld it
+/// is asked only for entries. Cancel safe.
+async fn next_request<S>(
+    requests: &mut S,
+    appends: &Appends,
+    log_end: &mut watch::Receiver<u64>,
+) -> Option<Request>
 where
     S: Stream<Item = Request> + Unpin,
 {
@@ -236,12 +285,24 @@ where
 impl RaftNetworkV2<Types> for Link {
     type SnapshotData = SnapshotDir;
 
-    async fn append_entries(&mut self, request: Request, _: RPCOption) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    async fn append_entries(
+        &mut self,
+        request: Request,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let answer = self.pipeline(&request, stream::empty::<Request>()).next_answer().await;
-        Ok(self.noted(answer.and_then(|answer| answer.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())))?.into())
+        Ok(self
+            .noted(
+                answer.and_then(|answer| answer.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())),
+            )?
+            .into())
     }
 
-    fn stream_append<'s, S>(&'s mut self, mut requests: S, _: RPCOption) -> BoxFuture<'s, Result<Responses<'s>, RPCError<Types>>>
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut requests: S,
+        _: RPCOption,
+    ) -> BoxFuture<'s, Result<Responses<'s>, RPCError<Types>>>
     where
         S: Stream<Item = Request> + OptionalSend + Unpin + 'static,
     {
@@ -249,20 +310,31 @@ impl RaftNetworkV2<Types> for Link {
         Box::pin(async move {
             // After a failure, openraft pauses before it gives the first request.
             let Some(first) = requests.next().await else { return Ok(stream::empty().boxed()) };
-            let responses = stream::try_unfold(link.pipeline(&first, requests), move |mut pipeline| async move {
-                let answer = link.noted(pipeline.next_answer().await)?;
-                Ok::<_, RPCError<Types>>(answer.map(|answer| (answer, pipeline)))
-            });
+            let responses = stream::try_unfold(
+                link.pipeline(&first, requests),
+                move |mut pipeline| async move {
+                    let answer = link.noted(pipeline.next_answer().await)?;
+                    Ok::<_, RPCError<Types>>(answer.map(|answer| (answer, pipeline)))
+                },
+            );
             Ok(responses.boxed())
         })
     }
 
-    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.ask_for_vote(request, false).await
     }
 
     /// Without this every request would be granted unasked.
-    async fn pre_vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.ask_for_vote(request, true).await
     }
 
@@ -271,9 +343,12 @@ impl RaftNetworkV2<Types> for Link {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let (term, last) = (request.from_leader().leader_id.term, request.last_log_id().copied().map(id_record));
+        let (term, last) =
+            (request.from_leader().leader_id.term, request.last_log_id().copied().map(id_record));
         let transfer = Transfer { term, to: *request.to_node_id(), last };
-        let sent = async { self.peers()?.call(self.to, &TRANSFER, &transfer).await.map_err(io::Error::other) };
+        let sent = async {
+            self.peers()?.call(self.to, &TRANSFER, &transfer).await.map_err(io::Error::other)
+        };
         self.noted(sent.await)?;
         Ok(Ok(()))
     }

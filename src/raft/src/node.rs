@@ -1,4 +1,5 @@
-//! The node as everyone else sees it: propose, read, follow. A cheap handle; openraft's task owns the rest.
+//! The node as everyone else sees it: propose, read, follow. A cheap handle; openraft's task owns
+//! the rest.
 
 use std::{
     collections::BTreeMap,
@@ -51,7 +52,8 @@ struct Shared {
     clocks: Arc<Clocks>,
     reads: Arc<Reads>,
     elections: Arc<Elections>,
-    /// The databases as the backfill and its handlers hold them; the shutdown waits until they let go.
+    /// The databases as the backfill and its handlers hold them; the shutdown waits until they let
+    /// go.
     history: Weak<History>,
     /// `None` after the shutdown, which closes it.
     log: Mutex<Option<RaftLog>>,
@@ -68,7 +70,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node without a network; an empty folder becomes a cluster with this node as its one voter.
+    /// Starts a node without a network; an empty folder becomes a cluster with this node as its one
+    /// voter.
     ///
     /// # Errors
     /// When the folder cannot be used, with the files that are at fault and the way out.
@@ -76,7 +79,8 @@ impl Node {
         Self::start_with(options, None, Some(BasicNode::default())).await
     }
 
-    /// Starts the node of a server. On an empty folder it waits until a leader adds it, and never founds a cluster.
+    /// Starts the node of a server. On an empty folder it waits until a leader adds it, and never
+    /// founds a cluster.
     ///
     /// # Errors
     /// Those of [`Node::start`].
@@ -84,42 +88,59 @@ impl Node {
         Self::start_with(options, Some(peers), None).await
     }
 
-    /// Makes an empty folder that of a cluster's first server, whose peer port is at `address`. Nothing runs afterwards. A folder that was
-    /// founded before stays as it is.
+    /// Makes an empty folder that of a cluster's first server, whose peer port is at `address`.
+    /// Nothing runs afterwards. A folder that was founded before stays as it is.
     ///
     /// # Errors
     /// When the folder cannot be used, or belongs to a cluster with other voters.
     pub async fn found(options: &Options, address: impl Into<String>) -> Result<(), Error> {
-        let node = Self::start_with(options.clone(), None, Some(BasicNode { addr: address.into() })).await?;
+        let node =
+            Self::start_with(options.clone(), None, Some(BasicNode { addr: address.into() }))
+                .await?;
         let applied = node.linearizable_view().await.map(drop);
         node.shutdown().await?;
         applied.map_err(stopped)
     }
 
-    async fn start_with(options: Options, peers: Option<Peers>, founder: Option<BasicNode>) -> Result<Node, Error> {
+    async fn start_with(
+        options: Options,
+        peers: Option<Peers>,
+        founder: Option<BasicNode>,
+    ) -> Result<Node, Error> {
         let config = Arc::new(config(&options)?);
         let stop_signal = Arc::new(StopSignal::new());
         let its_options = options.clone();
         let opened = tokio::task::spawn_blocking(move || folder::open(&its_options)).await;
         let Opened { log, state, snapshots, events } = opened.map_err(stopped)??;
         let (snapshots, feed_bytes_max) = (Arc::new(snapshots), options.feed_bytes_max);
-        let machine =
-            Machine::new(state.clone(), snapshots, events.clone(), log.flushed(), feed_bytes_max, Arc::clone(&stop_signal))
-                .map_err(stopped)?;
+        let machine = Machine::new(
+            state.clone(),
+            snapshots,
+            events.clone(),
+            log.flushed(),
+            feed_bytes_max,
+            Arc::clone(&stop_signal),
+        )
+        .map_err(stopped)?;
         let verifier = verify_in_background(state.current(), Arc::clone(&stop_signal))?;
         let is_sole_voter = machine.is_sole_voter(options.node_id).map_err(stopped)?;
         let store = LogStore::new(log.clone(), machine.clone(), &options, is_sole_voter);
         let parts = store.parts.clone();
-        let threads = ConsensusThreads::start().map_err(|error| Error::Stopped(format!("failed to start threads: {error}")))?;
-        let (its_machine, flushed, its_history) = (machine.clone(), log.flushed(), Arc::new(History { events, state }));
+        let threads = ConsensusThreads::start()
+            .map_err(|error| Error::Stopped(format!("failed to start threads: {error}")))?;
+        let (its_machine, flushed, its_history) =
+            (machine.clone(), log.flushed(), Arc::new(History { events, state }));
         let history = Arc::downgrade(&its_history);
         let starting = async move {
             let (machine, node_id) = (its_machine, options.node_id);
             if let Some(peers) = &peers {
                 peers.set_consensus_threads(tokio::runtime::Handle::current());
             }
-            let network = Network::new(peers.clone(), options.election_timeout_min, store.end.clone());
-            let raft = Raft::new(node_id, config, network.clone(), store, machine.clone()).await.map_err(stopped)?;
+            let network =
+                Network::new(peers.clone(), options.election_timeout_min, store.end.clone());
+            let raft = Raft::new(node_id, config, network.clone(), store, machine.clone())
+                .await
+                .map_err(stopped)?;
             network.metrics.get_or_init(|| raft.metrics());
             // Once this is answered, the metrics show what the folder holds.
             if !raft.is_initialized().await.map_err(stopped)?
@@ -128,10 +149,12 @@ impl Node {
                 raft.initialize(BTreeMap::from([(node_id, founder)])).await.map_err(stopped)?;
             }
             if is_sole_voter {
-                // There is nobody else to wait for: the election need not wait for its timeout after a restart.
+                // There is nobody else to wait for: the election need not wait for its timeout
+                // after a restart.
                 raft.trigger().elect(true).await.map_err(stopped)?;
             }
-            let consensus = Consensus::start(options, raft, peers, stop_signal, Arc::clone(&machine.progress));
+            let consensus =
+                Consensus::start(options, raft, peers, stop_signal, Arc::clone(&machine.progress));
             replica::serve(&consensus, flushed, Arc::clone(&machine.snapshots));
             members::serve(&consensus);
             consensus.spawn(event_backfill::run(Arc::clone(&consensus), its_history));
@@ -149,12 +172,23 @@ impl Node {
         let (queue, clocks, reads, elections, consensus) =
             started.ok_or_else(|| stopped("consensus panicked at its start"))??;
         let (log, verifier) = (Mutex::new(Some(log)), Mutex::new(Some(verifier)));
-        let shared = Shared { consensus, machine, queue, clocks, reads, elections, history, log, verifier, _threads: threads };
+        let shared = Shared {
+            consensus,
+            machine,
+            queue,
+            clocks,
+            reads,
+            elections,
+            history,
+            log,
+            verifier,
+            _threads: threads,
+        };
         Ok(Node { shared: Arc::new(shared) })
     }
 
-    /// Stops the node: no proposal is applied afterwards, everything is on disk, and the folder may be opened again once every
-    /// [`View`] is dropped.
+    /// Stops the node: no proposal is applied afterwards, everything is on disk, and the folder may
+    /// be opened again once every [`View`] is dropped.
     ///
     /// # Errors
     /// When something could not be written. What was acknowledged is safe all the same.
@@ -163,8 +197,10 @@ impl Node {
         // First, since openraft reports its own end as a failure.
         let before = shared.consensus.stop_signal.shut_down();
         let log = shared.log.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let stopped = tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.consensus.raft.shutdown()).await;
-        // openraft waits for its core, and not for all of its tasks: they may hold the log and the state a little longer.
+        let stopped =
+            tokio::time::timeout(SHUTDOWN_TIMEOUT, shared.consensus.raft.shutdown()).await;
+        // openraft waits for its core, and not for all of its tasks: they may hold the log and the
+        // state a little longer.
         let released = async {
             while shared.machine.state.holders() > 1
                 || shared.history.strong_count() > 0
@@ -193,13 +229,15 @@ impl Node {
         }
     }
 
-    /// Waits until the node has stopped, such as for a full disk, and says why. It does not start again by itself: the process must end,
-    /// so that a new one finds out whether the cause is gone.
+    /// Waits until the node has stopped, such as for a full disk, and says why. It does not start
+    /// again by itself: the process must end, so that a new one finds out whether the cause is
+    /// gone.
     pub async fn stopped(&self) -> String {
         self.shared.consensus.stop_signal.until_stopped().await
     }
 
-    /// The wall clock of the majority of servers, so that one clock that jumps neither ends nor revives a token.
+    /// The wall clock of the majority of servers, so that one clock that jumps neither ends nor
+    /// revives a token.
     pub fn now(&self) -> Timestamp {
         self.shared.clocks.now().0
     }
@@ -214,11 +252,12 @@ impl Node {
         self.shared.machine.state.view()
     }
 
-    /// State that includes everything acknowledged before the call, by whichever server. Waits for a leader, which asks a majority whether it
-    /// still leads, and trusts no clock.
+    /// State that includes everything acknowledged before the call, by whichever server. Waits for
+    /// a leader, which asks a majority whether it still leads, and trusts no clock.
     ///
     /// # Errors
-    /// [`ProposeError::NoLeader`] or [`ProposeError::TimedOut`] after the time-out of proposals, or [`ProposeError::Stopped`].
+    /// [`ProposeError::NoLeader`] or [`ProposeError::TimedOut`] after the time-out of proposals, or
+    /// [`ProposeError::Stopped`].
     pub async fn linearizable_view(&self) -> Result<View, ProposeError> {
         self.shared.consensus.bounded(self.shared.reads.catch_up()).await?;
         Ok(self.view())
@@ -243,8 +282,8 @@ impl Node {
         self.shared.consensus.peers.as_ref()
     }
 
-    /// Whether a leader that has a majority, which may be this server, was heard of lately. False until the first; stays true during an
-    /// ordinary election.
+    /// Whether a leader that has a majority, which may be this server, was heard of lately. False
+    /// until the first; stays true during an ordinary election.
     pub fn in_touch(&self) -> watch::Receiver<bool> {
         self.shared.consensus.in_touch.subscribe()
     }
@@ -262,11 +301,16 @@ impl Node {
         members::read(&self.shared.consensus).await
     }
 
-    /// Makes `change` if the membership still has `version`. A change that was made already succeeds.
+    /// Makes `change` if the membership still has `version`. A change that was made already
+    /// succeeds.
     ///
     /// # Errors
     /// When the membership is another one, the change does not fit it, or no leader answers.
-    pub async fn change_members(&self, version: u64, change: MembersChange) -> Result<(), MembersError> {
+    pub async fn change_members(
+        &self,
+        version: u64,
+        change: MembersChange,
+    ) -> Result<(), MembersError> {
         members::change(&self.shared.consensus, version, change).await
     }
 
@@ -283,7 +327,8 @@ impl Node {
         self.shared.elections.stop_campaigning();
     }
 
-    /// Everything that happened, as far as this server has it. Shows no event before a [`Node::view`] shows what it led to.
+    /// Everything that happened, as far as this server has it. Shows no event before a
+    /// [`Node::view`] shows what it led to.
     pub fn events(&self) -> EventStore {
         self.shared.machine.events.clone()
     }
@@ -344,7 +389,9 @@ impl Node {
 impl Proposer for Node {
     fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
         // The level only rises, so state that lags errs on the safe side.
-        if let Err(refusal) = check_action(&proposal.action, || Servers::load(&self.view()).unwrap_or_default().feature_level) {
+        if let Err(refusal) = check_action(&proposal.action, || {
+            Servers::load(&self.view()).unwrap_or_default().feature_level
+        }) {
             return Box::pin(std::future::ready(Err(ProposeError::Rejected(refusal.into()))));
         }
         Box::pin(self.shared.queue.propose(proposal))
@@ -359,7 +406,8 @@ fn config(options: &Options) -> Result<Config, Error> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     let config = Config {
         cluster_name: "swell".to_owned(),
-        // openraft waits no longer than this for the answer to a heartbeat, so `Elections` sets their pace.
+        // openraft waits no longer than this for the answer to a heartbeat, so `Elections` sets
+        // their pace.
         heartbeat_interval: millis(options.election_timeout_min * 3 / 5),
         enable_heartbeat: false,
         election_timeout_min: millis(options.election_timeout_min),
@@ -373,8 +421,9 @@ fn config(options: &Options) -> Result<Config, Error> {
         replication_lag_threshold: options.snapshot_every_entries + options.keep_entries,
         // A server that was cut off and returns must not depose a leader that works.
         enable_pre_vote: Some(true),
-        // A leader replicates entries before its own disk has them. Restarted, it must not resume its term without a vote: its log may lack
-        // an entry that a follower holds, and it would write another one under the same term and index, which no follower could tell apart.
+        // A leader replicates entries before its own disk has them. Restarted, it must not resume
+        // its term without a vote: its log may lack an entry that a follower holds, and it would
+        // write another one under the same term and index, which no follower could tell apart.
         enable_leader_restore: Some(PlantedBug::RestoreLeader.is_on()),
         ..Config::default()
     };

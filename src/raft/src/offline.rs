@@ -1,5 +1,5 @@
-//! The folder of a node that does not run, for a restore or a recovery: applies what its log holds, and makes one server the only voter without
-//! asking any other. Blocking. Knows nothing of why.
+//! The folder of a node that does not run, for a restore or a recovery: applies what its log holds,
+//! and makes one server the only voter without asking any other. Blocking. Knows nothing of why.
 
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
@@ -58,8 +58,8 @@ impl OfflineFolder {
         Ok(last.map_or(0, |last| last.leader_id.term))
     }
 
-    /// Applies the rest of the log, committed or not: a lost leader may have acknowledged any of it. Afterwards the folder must never meet
-    /// its former cluster again.
+    /// Applies the rest of the log, committed or not: a lost leader may have acknowledged any of
+    /// it. Afterwards the folder must never meet its former cluster again.
     ///
     /// # Errors
     /// When the folder cannot be read or written.
@@ -68,10 +68,12 @@ impl OfflineFolder {
         let db = state.current();
         let mut position = position(&db)?;
         loop {
-            let (before, mut tx, mut batch) = (position.last, db.transaction(), AppliedBatch::default());
+            let (before, mut tx, mut batch) =
+                (position.last, db.transaction(), AppliedBatch::default());
             for bytes in log.read(before.map_or(0, |last| last.index + 1)..u64::MAX, BATCH_BYTES)? {
                 let entry = decode_entry(&bytes)?;
-                // Of an earlier term than a snapshot that was installed over it, so no majority had it.
+                // Of an earlier term than a snapshot that was installed over it, so no majority had
+                // it.
                 if Some(entry.log_id) <= position.last {
                     break;
                 }
@@ -85,22 +87,36 @@ impl OfflineFolder {
         }
     }
 
-    /// Makes `node` the only voter, by an entry after the index `after` and in a later term than any known. The log begins anew behind a
-    /// snapshot, which servers that join receive. May be repeated after a crash.
+    /// Makes `node` the only voter, by an entry after the index `after` and in a later term than
+    /// any known. The log begins anew behind a snapshot, which servers that join receive. May be
+    /// repeated after a crash.
     ///
     /// # Errors
     /// When the folder cannot be read or written.
     pub fn make_sole_voter(self, node: u64, peer_address: &str, after: u64) -> io::Result<()> {
         let Opened { log, state, snapshots, events, .. } = &self.0;
-        let (db, cluster) = (state.current(), Cluster::load(&state.view()).map_err(io::Error::other)?);
-        let voted = log.vote().as_deref().map(decode_vote).transpose()?.map_or(0, |vote| vote.leader_id.term);
-        let term = position(&db)?.last.map_or(0, |last| last.leader_id.term).max(voted).max(cluster.epoch.0);
+        let (db, cluster) =
+            (state.current(), Cluster::load(&state.view()).map_err(io::Error::other)?);
+        let voted = log
+            .vote()
+            .as_deref()
+            .map(decode_vote)
+            .transpose()?
+            .map_or(0, |vote| vote.leader_id.term);
+        let term = position(&db)?
+            .last
+            .map_or(0, |last| last.leader_id.term)
+            .max(voted)
+            .max(cluster.epoch.0);
         let index = after.max(self.last_index());
         if term.max(index) > u64::MAX / 2 {
             return Err(io::Error::other("no cluster reaches this term or log index"));
         }
         let id = LogId::new_term_index(term + 1, index + 1);
-        let membership = Membership::new(Some(id), BTreeMap::from([(node, BasicNode::new(peer_address))]).into());
+        let membership = Membership::new(
+            Some(id),
+            BTreeMap::from([(node, BasicNode::new(peer_address))]).into(),
+        );
         events.discard_after(cluster.last_event)?;
         events.sync()?;
         block_on(log.save_vote(encode_vote(&Vote::new(term + 1, node))?))?;
@@ -114,7 +130,11 @@ impl OfflineFolder {
 }
 
 fn applied(position: &Position) -> io::Result<Applied> {
-    Ok(Applied { index: position.last.map_or(0, |last| last.index), log_flushed: None, details: encode_position(position)? })
+    Ok(Applied {
+        index: position.last.map_or(0, |last| last.index),
+        log_flushed: None,
+        details: encode_position(position)?,
+    })
 }
 
 #[cfg(test)]
@@ -146,11 +166,24 @@ mod tests {
             epoch: None,
             if_revision: None,
         };
-        let three: BTreeMap<u64, BasicNode> = (1..=3).map(|id| (id, BasicNode::default())).collect();
-        let normal = || EntryPayload::Normal(Commands { ticket: Default::default(), commands: Arc::new(vec![command.clone()]) });
-        let encoded =
-            |(index, payload)| (index, encode_entry(&Entry { log_id: LogId::new_term_index(7, index), payload }).unwrap());
-        let entries = (0..).zip([EntryPayload::Membership(three.into()), normal(), normal()]).map(encoded).collect();
+        let three: BTreeMap<u64, BasicNode> =
+            (1..=3).map(|id| (id, BasicNode::default())).collect();
+        let normal = || {
+            EntryPayload::Normal(Commands {
+                ticket: Default::default(),
+                commands: Arc::new(vec![command.clone()]),
+            })
+        };
+        let encoded = |(index, payload)| {
+            (
+                index,
+                encode_entry(&Entry { log_id: LogId::new_term_index(7, index), payload }).unwrap(),
+            )
+        };
+        let entries = (0..)
+            .zip([EntryPayload::Membership(three.into()), normal(), normal()])
+            .map(encoded)
+            .collect();
         let folder = OfflineFolder::open(dir.path()).unwrap();
         folder.0.log.append_here(entries, Box::new(|written| written.unwrap())).await.unwrap();
         assert_eq!((folder.last_term().unwrap(), folder.last_index()), (7, 2));
@@ -164,8 +197,14 @@ mod tests {
 
         let node = Node::start(Options::new(dir.path(), 4)).await.unwrap();
         assert!(node.leadership().wait_for(|now| now.is_leader).await.unwrap().term > 7);
-        let (events, cluster) = (node.events().range(EventSeq::default(), 9).unwrap(), Cluster::load(&node.view()).unwrap());
-        assert_eq!((events.len(), follow_chain(Default::default(), &events)), (2, Ok(cluster.event_head)));
+        let (events, cluster) = (
+            node.events().range(EventSeq::default(), 9).unwrap(),
+            Cluster::load(&node.view()).unwrap(),
+        );
+        assert_eq!(
+            (events.len(), follow_chain(Default::default(), &events)),
+            (2, Ok(cluster.event_head))
+        );
         assert_eq!(node.events().last_written().unwrap(), cluster.last_event);
         node.shutdown().await.unwrap();
     }

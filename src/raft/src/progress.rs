@@ -1,5 +1,6 @@
-//! How far this server has applied the log, and what became of the entries that it proposed. Every server computes the same answers, so the
-//! one that proposed takes them from its own state machine, whoever leads and whichever message was lost.
+//! How far this server has applied the log, and what became of the entries that it proposed. Every
+//! server computes the same answers, so the one that proposed takes them from its own state
+//! machine, whoever leads and whichever message was lost.
 
 use std::{
     collections::BTreeMap,
@@ -37,7 +38,11 @@ impl Progress {
     /// Waits until views show the entry at `index`.
     pub async fn reached(&self, index: u64) {
         // The sender is our own field, so the wait does not fail.
-        self.applied.subscribe().wait_for(|last| last.map_or(0, |last| last.index) >= index).await.ok();
+        self.applied
+            .subscribe()
+            .wait_for(|last| last.map_or(0, |last| last.index) >= index)
+            .await
+            .ok();
     }
 
     /// The last entry that views show.
@@ -99,7 +104,10 @@ mod tests {
         progress.applied(at(2, 5), vec![(Ticket { run: 9, number: 1 }, Vec::new())]);
         assert!(kept.try_recv().is_err() && lost.try_recv().is_err());
         progress.applied(at(3, 7), vec![(ticket(1), Vec::new())]);
-        assert!(matches!((kept.try_recv(), lost.try_recv()), (Ok(Fate::Applied(_)), Ok(Fate::Dropped))));
+        assert!(matches!(
+            (kept.try_recv(), lost.try_recv()),
+            (Ok(Fate::Applied(_)), Ok(Fate::Dropped))
+        ));
         assert!(matches!(progress.expect(ticket(3), 2).try_recv(), Ok(Fate::Dropped)));
 
         let mut unsure = progress.expect(ticket(4), 3);

@@ -1,8 +1,9 @@
-//! Groups waiting proposals into log entries, so that throughput is not one disk sync a command; answers each one by itself. A proposal
-//! that finds nobody waiting goes to consensus from its own task: no other task stands between it and its answer.
+//! Groups waiting proposals into log entries, so that throughput is not one disk sync a command;
+//! answers each one by itself. A proposal that finds nobody waiting goes to consensus from its own
+//! task: no other task stands between it and its answer.
 //!
-//! One group is under way at a time: an entry costs about as much as ten commands, and with two groups each would carry fewer
-//! (docs/adr/0037-fewer-entries-and-commits.md).
+//! One group is under way at a time: an entry costs about as much as ten commands, and with two
+//! groups each would carry fewer (docs/adr/0037-fewer-entries-and-commits.md).
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -20,7 +21,8 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// The longest that a group waits for a proposal that went alone, whose task may run on threads that are busy.
+/// The longest that a group waits for a proposal that went alone, whose task may run on threads
+/// that are busy.
 const LONE_WAIT_MAX: Duration = Duration::from_millis(5);
 
 struct Waiting {
@@ -44,16 +46,31 @@ impl Queue {
         let (queue, waiting) = mpsc::channel(options.waiting_max);
         let (writer, idle) = (Writer::start(consensus, clocks), Arc::new(Semaphore::new(1)));
         let (commands_max, bytes_max) = (options.group_commands_max, options.group_bytes_max);
-        let grouper = Grouper { writer: Arc::clone(&writer), idle: Arc::clone(&idle), commands_max, bytes_max };
+        let grouper = Grouper {
+            writer: Arc::clone(&writer),
+            idle: Arc::clone(&idle),
+            commands_max,
+            bytes_max,
+        };
         tokio::spawn(grouper.run(waiting));
         Self { queue, writer, idle, consensus: Arc::clone(consensus) }
     }
 
     pub async fn propose(&self, proposal: Proposal) -> WriteResult {
-        let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } = proposal;
+        let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } =
+            proposal;
         // The leader sets both.
         let (at, monotonic) = (Timestamp(0), MonotonicTime::default());
-        let command = Command { action, principal, at, monotonic, idempotency_key, fingerprint, epoch, if_revision };
+        let command = Command {
+            action,
+            principal,
+            at,
+            monotonic,
+            idempotency_key,
+            fingerprint,
+            epoch,
+            if_revision,
+        };
         self.consensus.bounded(self.answer(command)).await?
     }
 
@@ -74,7 +91,9 @@ impl Queue {
     }
 
     fn stopped(&self) -> ProposeError {
-        ProposeError::Stopped(self.consensus.stop_signal.stopped().unwrap_or_else(|| "it was shut down".to_owned()))
+        ProposeError::Stopped(
+            self.consensus.stop_signal.stopped().unwrap_or_else(|| "it was shut down".to_owned()),
+        )
     }
 }
 
@@ -114,8 +133,14 @@ impl Grouper {
         }
     }
 
-    /// Whoever waits besides `first`, as many as one entry may carry; the one that did not fit begins the next.
-    fn gather(&self, first: Waiting, waiting: &mut mpsc::Receiver<Waiting>, held_over: &mut Option<Waiting>) -> Vec<Waiting> {
+    /// Whoever waits besides `first`, as many as one entry may carry; the one that did not fit
+    /// begins the next.
+    fn gather(
+        &self,
+        first: Waiting,
+        waiting: &mut mpsc::Receiver<Waiting>,
+        held_over: &mut Option<Waiting>,
+    ) -> Vec<Waiting> {
         let mut bytes = first.bytes;
         let mut group = vec![first];
         while group.len() < self.commands_max
@@ -135,7 +160,8 @@ impl Grouper {
     async fn write(&self, group: Vec<Waiting>) {
         // Whoever has given up waiting is left out: nothing is known there anyway.
         let group = group.into_iter().filter(|waiting| !waiting.answer.is_closed());
-        let (commands, mut waiting): (Vec<_>, Vec<_>) = group.map(|waiting| (waiting.command, waiting.answer)).unzip();
+        let (commands, mut waiting): (Vec<_>, Vec<_>) =
+            group.map(|waiting| (waiting.command, waiting.answer)).unzip();
         if commands.is_empty() {
             return;
         }

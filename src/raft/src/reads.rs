@@ -1,5 +1,6 @@
-//! Linearizable reads on any server: the leader names an index once a majority has confirmed that it leads, and the reader waits until its own
-//! server has applied that. All who come while one question is under way share the next.
+//! Linearizable reads on any server: the leader names an index once a majority has confirmed that
+//! it leads, and the reader waits until its own server has applied that. All who come while one
+//! question is under way share the next.
 
 use std::sync::Arc;
 
@@ -31,7 +32,8 @@ impl Reads {
         reads
     }
 
-    /// Waits until views show everything that was acknowledged before the call. The caller bounds the wait.
+    /// Waits until views show everything that was acknowledged before the call. The caller bounds
+    /// the wait.
     pub async fn catch_up(&self) {
         if self.is_alone() {
             return;
@@ -41,24 +43,34 @@ impl Reads {
             *last += 1;
             number = *last;
         });
-        let index = self.answered.subscribe().wait_for(|(last, _)| *last >= number).await.map_or(u64::MAX, |answer| answer.1);
+        let index = self
+            .answered
+            .subscribe()
+            .wait_for(|(last, _)| *last >= number)
+            .await
+            .map_or(u64::MAX, |answer| answer.1);
         self.consensus.progress.reached(index).await;
     }
 
-    /// Whether nobody else can have acknowledged anything, and all that this server acknowledged before its start is applied.
+    /// Whether nobody else can have acknowledged anything, and all that this server acknowledged
+    /// before its start is applied.
     fn is_alone(&self) -> bool {
         self.consensus.metrics(|metrics| {
             metrics.state.is_leader()
                 && metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id])
                 && metrics.last_applied >= *metrics.membership_config.log_id()
-                && metrics.last_applied.is_some_and(|last| last.leader_id.term == metrics.current_term)
+                && metrics
+                    .last_applied
+                    .is_some_and(|last| last.leader_id.term == metrics.current_term)
         })
     }
 
     async fn keep_asking(self: Arc<Self>) {
         let (mut asked, mut served) = (self.asked.subscribe(), 0);
         loop {
-            let Ok(last) = asked.wait_for(|last| *last > served).await.map(|last| *last) else { return };
+            let Ok(last) = asked.wait_for(|last| *last > served).await.map(|last| *last) else {
+                return;
+            };
             let (term, leader) = self.consensus.leader_after(0).await;
             tokio::select! {
                 index = retry(|| self.ask(leader)) => {
@@ -78,6 +90,14 @@ impl Reads {
     }
 
     async fn confirm(&self) -> Option<u64> {
-        Some(self.consensus.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?.read_log_id().index())
+        Some(
+            self.consensus
+                .raft
+                .get_read_linearizer(ReadPolicy::ReadIndex)
+                .await
+                .ok()?
+                .read_log_id()
+                .index(),
+        )
     }
 }

@@ -1,11 +1,13 @@
-//! The newest entries of the log, decoded, in memory: an entry is replicated to each server and applied right after it was appended,
-//! and nobody should decode it again for that, or wait for a thread that may block. Knows nothing of the disk.
+//! The newest entries of the log, decoded, in memory: an entry is replicated to each server and
+//! applied right after it was appended, and nobody should decode it again for that, or wait for a
+//! thread that may block. Knows nothing of the disk.
 
 use std::{collections::VecDeque, ops::Range};
 
 use super::types::Entry;
 
-/// How many entries are kept. Few, so that their memory is used again while the processor still has it cached.
+/// How many entries are kept. Few, so that their memory is used again while the processor still has
+/// it cached.
 const ENTRIES_MAX: usize = 128;
 
 /// How many encoded bytes of entries are kept; decoded they take a few times as much.
@@ -25,7 +27,8 @@ impl RecentEntries {
 
     /// Adds the entry that was appended to the log, whose encoding has `bytes`.
     pub fn push(&mut self, entry: Entry, bytes: usize) {
-        let follows = self.entries.back().is_none_or(|(last, _)| last.log_id.index + 1 == entry.log_id.index);
+        let follows =
+            self.entries.back().is_none_or(|(last, _)| last.log_id.index + 1 == entry.log_id.index);
         if !follows {
             (self.bytes, self.entries) = (0, VecDeque::new());
         }
@@ -58,7 +61,8 @@ impl RecentEntries {
         }
     }
 
-    /// The entries of `range`: as many as fit into `bytes`, but at least one. `None` where the log may hold others than these.
+    /// The entries of `range`: as many as fit into `bytes`, but at least one. `None` where the log
+    /// may hold others than these.
     pub fn read(&self, range: Range<u64>, bytes: usize) -> Option<Vec<Entry>> {
         let skipped = range.start.checked_sub(self.first()?)?;
         let mut size = 0;
@@ -87,7 +91,9 @@ mod tests {
     }
 
     fn indexes(recent: &RecentEntries, range: Range<u64>, bytes: usize) -> Option<Vec<u64>> {
-        recent.read(range, bytes).map(|entries| entries.iter().map(|entry| entry.log_id.index).collect())
+        recent
+            .read(range, bytes)
+            .map(|entries| entries.iter().map(|entry| entry.log_id.index).collect())
     }
 
     #[test]
@@ -97,7 +103,11 @@ mod tests {
         (5..10).for_each(|index| recent.push(entry(index), 100));
         assert_eq!(indexes(&recent, 4..9, 999), None, "an entry before them is on disk");
         assert_eq!(indexes(&recent, 6..8, 999), Some(vec![6, 7]));
-        assert_eq!(indexes(&recent, 6..u64::MAX, 150), Some(vec![6, 7]), "as many as fit, and one more");
+        assert_eq!(
+            indexes(&recent, 6..u64::MAX, 150),
+            Some(vec![6, 7]),
+            "as many as fit, and one more"
+        );
         assert_eq!(indexes(&recent, 6..9, 0), Some(vec![6]), "one at least");
         assert_eq!(indexes(&recent, 10..12, 9), Some(vec![]));
         recent.truncate(8);

@@ -29,9 +29,16 @@ struct Replica {
 /// Answers the replication of other servers.
 pub fn serve(consensus: &Arc<Consensus>, flushed: FlushedLog, snapshots: Arc<SnapshotStore>) {
     let Some(peers) = &consensus.peers else { return };
-    let replica = Arc::new(Replica { consensus: Arc::clone(consensus), flushed, snapshots, receiving: Semaphore::new(1) });
+    let replica = Arc::new(Replica {
+        consensus: Arc::clone(consensus),
+        flushed,
+        snapshots,
+        receiving: Semaphore::new(1),
+    });
     let appending = Arc::clone(&replica);
-    peers.answer_stream(&APPEND, move |leader, replication, bytes| Arc::clone(&appending).append(leader, replication, bytes));
+    peers.answer_stream(&APPEND, move |leader, replication, bytes| {
+        Arc::clone(&appending).append(leader, replication, bytes)
+    });
     peers.answer_stream(&SNAPSHOT, move |leader, offer, bytes| {
         // A task of its own, which cleans up also when the leader gives up.
         let received = tokio::spawn(Arc::clone(&replica).receive(leader, offer, bytes));
@@ -40,7 +47,8 @@ pub fn serve(consensus: &Arc<Consensus>, flushed: FlushedLog, snapshots: Arc<Sna
 }
 
 impl Replica {
-    /// Stops this server for good if its log is shorter than the leader knows it to be: it has forgotten its votes too.
+    /// Stops this server for good if its log is shorter than the leader knows it to be: it has
+    /// forgotten its votes too.
     async fn check(&self, Replication { term, acknowledged }: Replication) -> Result<(), String> {
         let Consensus { raft, stop_signal, progress, options, .. } = &*self.consensus;
         let held = self.flushed.last().max(progress.last().map(|last| last.index));
@@ -48,7 +56,10 @@ impl Replica {
         if held < acknowledged
             && !PlantedBug::AcknowledgeBeforeSync.is_on()
             && stop_signal.stopped().is_none()
-            && raft.with_raft_state(move |state| state.vote_ref().leader_id.term <= term).await.unwrap_or(false)
+            && raft
+                .with_raft_state(move |state| state.vote_ref().leader_id.term <= term)
+                .await
+                .unwrap_or(false)
         {
             stop_signal.stop(&folder::mark_outdated(options));
         }
@@ -64,23 +75,33 @@ impl Replica {
         if let Err(why) = self.check(replication).await {
             return (Err(why), no_bytes());
         }
-        let (raft, vote) = (self.consensus.raft.clone(), Vote::new_committed(replication.term, leader));
+        let (raft, vote) =
+            (self.consensus.raft.clone(), Vote::new_committed(replication.term, leader));
         let requests = frames::<Append<'static>>(bytes).scan((), move |_, append| {
             let request = append.and_then(|append| self.request(vote, append));
-            ready(request.inspect_err(|error| tracing::debug!(leader, %error, "entries of a leader ended")).ok())
+            ready(
+                request
+                    .inspect_err(
+                        |error| tracing::debug!(leader, %error, "entries of a leader ended"),
+                    )
+                    .ok(),
+            )
         });
         let answers = raft.stream_append(requests.boxed()).map(|answer| {
             frame(&match answer.map_err(io::Error::other)? {
                 Ok(last) => Appended::Matched(last.map(id_record)),
                 Err(StreamAppendError::Conflict(missing)) => Appended::Conflict(id_record(missing)),
-                Err(StreamAppendError::HigherVote(vote)) => Appended::HigherVote(vote_record(&vote)),
+                Err(StreamAppendError::HigherVote(vote)) => {
+                    Appended::HigherVote(vote_record(&vote))
+                }
             })
         });
         (Ok(()), answers.boxed())
     }
 
     fn request(&self, vote: Vote, append: Append<'_>) -> io::Result<AppendEntriesRequest<Types>> {
-        let entries: Vec<Entry> = append.entries.into_iter().map(entry_of).collect::<io::Result<_>>()?;
+        let entries: Vec<Entry> =
+            append.entries.into_iter().map(entry_of).collect::<io::Result<_>>()?;
         if append.has_majority && vote.leader_id.term >= self.consensus.leadership.borrow().term {
             self.consensus.record_leader_contact(Duration::ZERO);
         }
@@ -92,9 +113,17 @@ impl Replica {
         })
     }
 
-    async fn receive(self: Arc<Self>, leader: u64, offer: SnapshotOffer, bytes: ByteStream) -> Result<VoteRecord, String> {
+    async fn receive(
+        self: Arc<Self>,
+        leader: u64,
+        offer: SnapshotOffer,
+        bytes: ByteStream,
+    ) -> Result<VoteRecord, String> {
         self.check(offer.replication).await?;
-        let _only = self.receiving.try_acquire().map_err(|_| "it is receiving another snapshot".to_owned())?;
+        let _only = self
+            .receiving
+            .try_acquire()
+            .map_err(|_| "it is receiving another snapshot".to_owned())?;
         let (folder, index) = (self.snapshots.unfinished(), offer.manifest.applied);
         let installed = self.install(folder.clone(), leader, offer, bytes).await;
         // It is gone where it was installed; the next start removes what this cannot.
@@ -106,10 +135,22 @@ impl Replica {
         installed.map(|vote| vote_record(&vote)).map_err(|error| error.to_string())
     }
 
-    async fn install(&self, folder: PathBuf, leader: u64, offer: SnapshotOffer, bytes: ByteStream) -> io::Result<Vote> {
+    async fn install(
+        &self,
+        folder: PathBuf,
+        leader: u64,
+        offer: SnapshotOffer,
+        bytes: ByteStream,
+    ) -> io::Result<Vote> {
         let files = snapshot_files::write(folder, offer.manifest, bytes).await?;
         let snapshot = spawn_blocking(move || describe(files)).await??;
         let vote = Vote::new_committed(offer.replication.term, leader);
-        Ok(self.consensus.raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other)?.vote)
+        Ok(self
+            .consensus
+            .raft
+            .install_full_snapshot(vote, snapshot)
+            .await
+            .map_err(io::Error::other)?
+            .vote)
     }
 }

@@ -1,4 +1,5 @@
-//! The files of a snapshot as one stream of bytes, a chunk at a time. Knows nothing of who sends or receives it.
+//! The files of a snapshot as one stream of bytes, a chunk at a time. Knows nothing of who sends or
+//! receives it.
 
 use std::{io, path::PathBuf};
 
@@ -18,7 +19,8 @@ use tokio_util::io::{ReaderStream, StreamReader};
 /// Bytes that are read or written at once.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The bytes of all files. They are opened first, since newer snapshots may replace this one before a slow server has it.
+/// The bytes of all files. They are opened first, since newer snapshots may replace this one before
+/// a slow server has it.
 pub async fn read(snapshot: &SnapshotDir) -> io::Result<ByteStream> {
     let mut files = Vec::new();
     for record in &snapshot.manifest().files {
@@ -28,15 +30,25 @@ pub async fn read(snapshot: &SnapshotDir) -> io::Result<ByteStream> {
 }
 
 /// Stores the files in a new folder, synced, and compares them with their checksums.
-pub async fn write(folder: PathBuf, manifest: Manifest, bytes: ByteStream) -> io::Result<SnapshotDir> {
+pub async fn write(
+    folder: PathBuf,
+    manifest: Manifest,
+    bytes: ByteStream,
+) -> io::Result<SnapshotDir> {
     let snapshot = spawn_blocking(move || SnapshotDir::create(&folder, &manifest)).await??;
     let mut bytes = StreamReader::new(bytes);
     for record in &snapshot.manifest().files {
-        let mut file = BufWriter::with_capacity(CHUNK_BYTES, File::create_new(snapshot.file(&record.name)).await?);
+        let mut file = BufWriter::with_capacity(
+            CHUNK_BYTES,
+            File::create_new(snapshot.file(&record.name)).await?,
+        );
         tokio::io::copy_buf(&mut (&mut bytes).take(record.size), &mut file).await?;
         file.get_ref().sync_all().await?;
     }
-    let stored = spawn_blocking(move || snapshot.verify().and_then(|()| snapshot.sync_folders()).map(|()| snapshot)).await?;
+    let stored = spawn_blocking(move || {
+        snapshot.verify().and_then(|()| snapshot.sync_folders()).map(|()| snapshot)
+    })
+    .await?;
     stored.map_err(|error| match error {
         StorageError::Damaged { path, cause } => {
             let hint = "the leader's snapshot or the receiver's disk is damaged; the leader logs an error if it is its snapshot";
@@ -46,9 +58,12 @@ pub async fn write(folder: PathBuf, manifest: Manifest, bytes: ByteStream) -> io
     })
 }
 
-/// Compares a snapshot of this server with its checksums, and logs a file that differs. One that a newer snapshot replaced is no damage.
+/// Compares a snapshot of this server with its checksums, and logs a file that differs. One that a
+/// newer snapshot replaced is no damage.
 pub async fn log_damage(snapshot: SnapshotDir) {
-    if let Ok(Err(StorageError::Damaged { path, cause })) = spawn_blocking(move || snapshot.verify()).await {
+    if let Ok(Err(StorageError::Damaged { path, cause })) =
+        spawn_blocking(move || snapshot.verify()).await
+    {
         let hint = "check this server's disk, and let another voter send its snapshot: `swell cluster transfer-leader`";
         tracing::error!(file = %path.display(), %cause, hint, "snapshot is damaged, no server can catch up from it");
     }
@@ -64,11 +79,22 @@ mod tests {
     #[tokio::test]
     async fn snapshot_with_other_bytes_or_a_path_as_a_name_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let cases = [("a", "state", true), ("a", "stale", false), ("a", "sta", false), ("../../a", "state", false)];
+        let cases = [
+            ("a", "state", true),
+            ("a", "stale", false),
+            ("a", "sta", false),
+            ("../../a", "state", false),
+        ];
         for (number, (name, sent, is_accepted)) in cases.into_iter().enumerate() {
-            let files = vec![FileRecord { name: name.to_owned(), size: 5, sha256: Digest::of(b"state") }];
+            let files =
+                vec![FileRecord { name: name.to_owned(), size: 5, sha256: Digest::of(b"state") }];
             let bytes = stream::iter([Ok(bytes::Bytes::from(sent))]).boxed();
-            let written = write(dir.path().join(number.to_string()), Manifest { format: 1, applied: 1, files }, bytes).await;
+            let written = write(
+                dir.path().join(number.to_string()),
+                Manifest { format: 1, applied: 1, files },
+                bytes,
+            )
+            .await;
             assert_eq!(written.is_ok(), is_accepted, "{name}: {sent}: {written:?}");
         }
         assert!(!dir.path().join("a").exists());
@@ -77,11 +103,19 @@ mod tests {
     #[tokio::test]
     async fn snapshot_with_other_bytes_is_blamed_on_either_server() {
         let dir = tempfile::tempdir().unwrap();
-        let files = vec![FileRecord { name: "7.sst".to_owned(), size: 5, sha256: Digest::of(b"state") }];
+        let files =
+            vec![FileRecord { name: "7.sst".to_owned(), size: 5, sha256: Digest::of(b"state") }];
         let bytes = stream::iter([Ok(bytes::Bytes::from("stale"))]).boxed();
-        let written = write(dir.path().join("received"), Manifest { format: 1, applied: 1, files }, bytes).await;
+        let written =
+            write(dir.path().join("received"), Manifest { format: 1, applied: 1, files }, bytes)
+                .await;
         let error = written.unwrap_err().to_string();
-        assert!(["7.sst", "leader's snapshot", "receiver's disk"].iter().all(|word| error.contains(word)), "{error}");
+        assert!(
+            ["7.sst", "leader's snapshot", "receiver's disk"]
+                .iter()
+                .all(|word| error.contains(word)),
+            "{error}"
+        );
         assert!(!error.contains("join the server again"), "{error}");
     }
 }

@@ -7,7 +7,8 @@ use serde::Serialize;
 pub struct Leadership {
     /// The Raft term that this node knows; a change of leader raises it.
     pub term: u64,
-    /// Whether this node believes that it leads. It may have been deposed already: safety rests on epochs.
+    /// Whether this node believes that it leads. It may have been deposed already: safety rests on
+    /// epochs.
     pub is_leader: bool,
     /// The leader, if one is known.
     pub leader: Option<u64>,

@@ -1,4 +1,5 @@
-//! Whether the node runs, or why it stopped. The first reason counts: later ones are its consequences.
+//! Whether the node runs, or why it stopped. The first reason counts: later ones are its
+//! consequences.
 
 use std::{fmt, io};
 

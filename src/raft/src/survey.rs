@@ -1,4 +1,5 @@
-//! Asks the servers how they are, and answers them. Needs no leader, and judges nothing: `model::server` does.
+//! Asks the servers how they are, and answers them. Needs no leader, and judges nothing:
+//! `model::server` does.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,10 +21,12 @@ use crate::{history::CHAIN_HEAD, node::Node};
 /// A person waits this long for the status while a server is silent.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-const REPORT: Method<(), ServerReport> = Method::new("servers/report", Channel::Calls).timeout(ANSWER_WITHIN);
+const REPORT: Method<(), ServerReport> =
+    Method::new("servers/report", Channel::Calls).timeout(ANSWER_WITHIN);
 
 impl Node {
-    /// Answers the surveys of others from now on. Until the first call, they take this server for one that is starting.
+    /// Answers the surveys of others from now on. Until the first call, they take this server for
+    /// one that is starting.
     pub fn answer_surveys(&self, is_stopping: bool) {
         let Some(peers) = self.peers() else { return };
         let node = self.clone();
@@ -43,7 +46,13 @@ impl Node {
             PeerError::Unreachable { cause, .. } | PeerError::Broken { cause, .. } => cause,
             refused => refused.to_string(),
         };
-        Ok(Survey { servers, reports: answers.into_iter().map(|(server, answer)| (server, answer.map_err(cause))).collect() })
+        Ok(Survey {
+            servers,
+            reports: answers
+                .into_iter()
+                .map(|(server, answer)| (server, answer.map_err(cause)))
+                .collect(),
+        })
     }
 
     /// The hash over all events up to `at`, on each of `servers` that answers and knows it.
@@ -61,7 +70,9 @@ impl Node {
     ) -> Vec<(u64, Result<A, PeerError>)> {
         let ask = |server: u64| async move {
             match self.peers() {
-                Some(peers) if peers.id() != server => (server, peers.call(server, method, request).await),
+                Some(peers) if peers.id() != server => {
+                    (server, peers.call(server, method, request).await)
+                }
                 _ => (server, Ok(own)),
             }
         };
@@ -71,10 +82,16 @@ impl Node {
 
     fn report(&self) -> ServerReport {
         let view = self.view();
-        let has_joined = Servers::load(&view).is_ok_and(|servers| servers.members.contains_key(&self.id()));
+        let has_joined =
+            Servers::load(&view).is_ok_and(|servers| servers.members.contains_key(&self.id()));
         let is_in_touch = *self.in_touch().borrow();
-        let is_fetching_events =
-            self.events().is_fetching_after(EventSeq::default()) || swell_system::crash::setting("survey::fetching_events") != 0;
-        ServerReport { applied: has_joined.then(|| view.applied()), is_in_touch, is_stopping: false, is_fetching_events }
+        let is_fetching_events = self.events().is_fetching_after(EventSeq::default())
+            || swell_system::crash::setting("survey::fetching_events") != 0;
+        ServerReport {
+            applied: has_joined.then(|| view.applied()),
+            is_in_touch,
+            is_stopping: false,
+            is_fetching_events,
+        }
     }
 }

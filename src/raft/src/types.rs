@@ -19,7 +19,8 @@ pub struct Ticket {
     pub number: u64,
 }
 
-/// What one log entry carries: a group of commands, applied in order, each by itself. Cheap to clone.
+/// What one log entry carries: a group of commands, applied in order, each by itself. Cheap to
+/// clone.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Commands {
     pub ticket: Ticket,

@@ -1,5 +1,5 @@
-//! How often a subscriber of the feed is woken. Waking it for each batch would cost a busy server more than the subscriber's work does.
-//! Knows nothing of the feed.
+//! How often a subscriber of the feed is woken. Waking it for each batch would cost a busy server
+//! more than the subscriber's work does. Knows nothing of the feed.
 
 use std::time::Duration;
 
@@ -8,8 +8,9 @@ use tokio::time::Instant;
 /// The least time between two wake-ups, on average.
 const EVERY: Duration = Duration::from_millis(5);
 
-/// So much of a quiet time is saved up: the twenty batches after it wake a subscriber at once, so the steps of a deploy on a quiet server
-/// wait for nothing. On a busy one each waits up to [`EVERY`].
+/// So much of a quiet time is saved up: the twenty batches after it wake a subscriber at once, so
+/// the steps of a deploy on a quiet server wait for nothing. On a busy one each waits up to
+/// [`EVERY`].
 const BURST: Duration = Duration::from_millis(100);
 
 /// The wake-ups of one subscriber (the generic cell rate algorithm).

@@ -1,5 +1,6 @@
-//! Gets a group of commands into the log exactly once, whoever leads. An attempt has a ticket and is for one term, whose leader appends each
-//! ticket once. The next attempt begins only when this server's own log shows that the term ended without it.
+//! Gets a group of commands into the log exactly once, whoever leads. An attempt has a ticket and
+//! is for one term, whose leader appends each ticket once. The next attempt begins only when this
+//! server's own log shows that the term ended without it.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -28,13 +29,15 @@ use crate::{
     types::{Commands, LogId, Ticket, Types},
 };
 
-/// Runs of other servers whose tickets a leader remembers; the one that was silent the longest gives way.
+/// Runs of other servers whose tickets a leader remembers; the one that was silent the longest
+/// gives way.
 const RUNS_MAX: usize = 64;
 /// Tickets that it remembers of each. It refuses older ones.
 const TICKETS_MAX: u64 = 1024;
 
 /// Answered with whether this request appended the entry.
-pub const FORWARD: Method<Attempt, bool> = Method::new("raft/forward", Channel::Consensus).bytes_max(COMMANDS_BYTES_MAX);
+pub const FORWARD: Method<Attempt, bool> =
+    Method::new("raft/forward", Channel::Consensus).bytes_max(COMMANDS_BYTES_MAX);
 
 /// The answer to one command.
 pub type WriteResult = Result<Outcome, ProposeError>;
@@ -58,15 +61,18 @@ impl Writer {
     /// Begins to take the entries of other servers.
     pub fn start(consensus: &Arc<Consensus>, clocks: Arc<Clocks>) -> Arc<Self> {
         let (next_ticket, taken) = (AtomicU64::new(0), Mutex::default());
-        let writer = Arc::new(Self { consensus: Arc::clone(consensus), clocks, next_ticket, taken });
-        // A task of its own, which frees the ticket of a refused entry also when the connection broke.
+        let writer =
+            Arc::new(Self { consensus: Arc::clone(consensus), clocks, next_ticket, taken });
+        // A task of its own, which frees the ticket of a refused entry also when the connection
+        // broke.
         consensus.answer(&FORWARD, &writer, |writer, _, attempt| async move {
             tokio::spawn(writer.append_forwarded(attempt)).await.unwrap_or(false)
         });
         writer
     }
 
-    /// The answers to the commands, in their order, once this server has applied them. The caller bounds the wait.
+    /// The answers to the commands, in their order, once this server has applied them. The caller
+    /// bounds the wait.
     pub async fn write(&self, commands: Vec<Command>) -> Vec<WriteResult> {
         let mut fenced = vec![None; commands.len()];
         let (mut commands, mut ended_term) = (Arc::new(commands), 0);
@@ -78,8 +84,17 @@ impl Writer {
             }
             // Here, where nobody shares them yet. Another leader stamps them anew.
             self.stamp(&mut commands);
-            let ticket = Ticket { run: self.clocks.run, number: self.next_ticket.fetch_add(1, Ordering::Relaxed) };
-            match self.attempt(leader, Attempt { term, entry: Commands { ticket, commands: Arc::clone(&commands) } }).await {
+            let ticket = Ticket {
+                run: self.clocks.run,
+                number: self.next_ticket.fetch_add(1, Ordering::Relaxed),
+            };
+            match self
+                .attempt(
+                    leader,
+                    Attempt { term, entry: Commands { ticket, commands: Arc::clone(&commands) } },
+                )
+                .await
+            {
                 Fate::Applied(answers) => break answers,
                 Fate::Dropped if PlantedBug::ForwardOnce.is_on() => break Vec::new(),
                 Fate::Dropped => ended_term = term,
@@ -109,22 +124,28 @@ impl Writer {
         if leader == self.consensus.options.node_id {
             return self.append(attempt).await.then_some(());
         }
-        // The entry is often applied here before the leader's answer comes. A request that is dropped resets its stream, and HTTP/2 takes
-        // many resets for an attack.
+        // The entry is often applied here before the leader's answer comes. A request that is
+        // dropped resets its stream, and HTTP/2 takes many resets for an attack.
         let consensus = Arc::clone(&self.consensus);
-        tokio::spawn(async move { consensus.call(leader, &FORWARD, &attempt).await }).await.ok()??.then_some(())
+        tokio::spawn(async move { consensus.call(leader, &FORWARD, &attempt).await })
+            .await
+            .ok()??
+            .then_some(())
     }
 
     fn stamp(&self, commands: &mut Arc<Vec<Command>>) {
         let now = self.clocks.now();
-        Arc::make_mut(commands).iter_mut().for_each(|command| (command.at, command.monotonic) = now);
+        Arc::make_mut(commands)
+            .iter_mut()
+            .for_each(|command| (command.at, command.monotonic) = now);
     }
 
     /// Returns false only where the entry certainly is not in the log.
     async fn append(&self, Attempt { term, entry }: Attempt) -> bool {
         let (responder, written) = WriteResponderOf::<Types>::complete_only();
         let leader = LogId::new_term_index(term, 0).leader_id;
-        if self.consensus.raft.write(entry).with_leader(leader).responder(responder).await.is_err() {
+        if self.consensus.raft.write(entry).with_leader(leader).responder(responder).await.is_err()
+        {
             return false;
         }
         !matches!(written.await, Ok(Err(ClientWriteError::ForwardToLeader(_))))
@@ -148,8 +169,8 @@ impl Writer {
     }
 }
 
-/// Takes out the commands of an earlier leader's actors. The rules would accept them until the new leader has begun its epoch. `fenced` has
-/// an empty place for each of `commands`.
+/// Takes out the commands of an earlier leader's actors. The rules would accept them until the new
+/// leader has begun its epoch. `fenced` has an empty place for each of `commands`.
 fn fence(commands: &mut Vec<Command>, fenced: &mut [Option<Rejection>], now: Epoch) {
     let mut places = fenced.iter_mut().filter(|place| place.is_none());
     commands.retain(|command| {
@@ -165,7 +186,8 @@ fn fence(commands: &mut Vec<Command>, fenced: &mut [Option<Rejection>], now: Epo
     });
 }
 
-/// The numbers of the newest tickets that were appended for each run, the last active run first. Memory suffices: a restart ends the term.
+/// The numbers of the newest tickets that were appended for each run, the last active run first.
+/// Memory suffices: a restart ends the term.
 #[derive(Default)]
 struct TakenTickets(VecDeque<TicketsOfRun>);
 
@@ -180,7 +202,11 @@ struct TicketsOfRun {
 impl TakenTickets {
     /// Returns false where the ticket may have been taken before.
     fn take(&mut self, Ticket { run, number }: Ticket) -> bool {
-        let known = self.0.iter().position(|tickets| tickets.run == run).and_then(|place| self.0.remove(place));
+        let known = self
+            .0
+            .iter()
+            .position(|tickets| tickets.run == run)
+            .and_then(|place| self.0.remove(place));
         let mut tickets = known.unwrap_or_else(|| TicketsOfRun { run, ..TicketsOfRun::default() });
         tickets.first = tickets.first.max(number.saturating_sub(TICKETS_MAX));
         while tickets.numbers.first().is_some_and(|oldest| *oldest < tickets.first) {

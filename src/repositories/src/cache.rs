@@ -1,4 +1,5 @@
-//! What this server knows of a repository's cache on its disk, and who may change it. Knows nothing of git.
+//! What this server knows of a repository's cache on its disk, and who may change it. Knows nothing
+//! of git.
 
 use std::{
     sync::{
@@ -24,7 +25,8 @@ pub(super) struct Cache {
     pub suspect: Arc<AtomicBool>,
     /// The right to check it, and to rebuild it for what the check found.
     pub checking: Arc<Semaphore>,
-    /// Bundles of pushes that git completed in it since it was last compared with state: it has their objects.
+    /// Bundles of pushes that git completed in it since it was last compared with state: it has
+    /// their objects.
     pub pushed_here: Arc<AtomicU64>,
     refs: Arc<Mutex<Refs>>,
 }

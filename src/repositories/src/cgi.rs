@@ -1,5 +1,5 @@
-//! Calling a CGI program (RFC 3875) as an HTTP handler, with bodies streamed both ways through bounded buffers.
-//! Knows nothing of git but that it may work long in silence.
+//! Calling a CGI program (RFC 3875) as an HTTP handler, with bodies streamed both ways through
+//! bounded buffers. Knows nothing of git but that it may work long in silence.
 
 use std::{
     fmt::Display,
@@ -41,20 +41,23 @@ pub type GitBody = UnsyncBoxBody<Bytes, io::Error>;
 /// Times after which an exchange is given up.
 #[derive(Clone, Copy)]
 pub(super) struct Timeouts {
-    /// For git to take or say anything. It says nothing while a pack comes in, and sends progress every few seconds once it has it.
+    /// For git to take or say anything. It says nothing while a pack comes in, and sends progress
+    /// every few seconds once it has it.
     idle: Duration,
     /// For the client to be behind the least rate.
     client: Duration,
 }
 
 /// The time-outs of a server.
-pub(super) const TIMEOUTS: Timeouts = Timeouts { idle: Duration::from_secs(300), client: Duration::from_secs(60) };
+pub(super) const TIMEOUTS: Timeouts =
+    Timeouts { idle: Duration::from_secs(300), client: Duration::from_secs(60) };
 const HEADER_BYTES_MAX: u64 = 16 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
 /// How much of a program's last output is looked at for why it failed.
 const TAIL_BYTES: usize = 4 << 10;
 
-/// Sets the variables that describe `request`. `path_info` is the part of the path that the program is to see.
+/// Sets the variables that describe `request`. `path_info` is the part of the path that the program
+/// is to see.
 pub(super) fn describe<B>(command: &mut Command, request: &Request<B>, path_info: &str) {
     command
         .env("GATEWAY_INTERFACE", "CGI/1.1")
@@ -62,8 +65,9 @@ pub(super) fn describe<B>(command: &mut Command, request: &Request<B>, path_info
         .env("REQUEST_METHOD", request.method().as_str())
         .env("PATH_INFO", path_info)
         .env("QUERY_STRING", request.uri().query().unwrap_or_default());
-    // What git's back end reads; other headers are none of its business. Not the length: where this server is killed during a push, git would
-    // try to read the rest for ever, and keep a processor busy.
+    // What git's back end reads; other headers are none of its business. Not the length: where this
+    // server is killed during a push, git would try to read the rest for ever, and keep a processor
+    // busy.
     let passed_on = [
         ("content-type", "CONTENT_TYPE"),
         ("content-encoding", "HTTP_CONTENT_ENCODING"),
@@ -79,15 +83,19 @@ pub(super) fn describe<B>(command: &mut Command, request: &Request<B>, path_info
 
 /// A short answer in plain text, which git shows to its user.
 pub(super) fn plain(status: StatusCode, text: impl Into<String>) -> Response<GitBody> {
-    let body = Full::new(Bytes::from(text.into() + "\n")).map_err(|never| match never {}).boxed_unsync();
+    let body =
+        Full::new(Bytes::from(text.into() + "\n")).map_err(|never| match never {}).boxed_unsync();
     let mut response = Response::new(body);
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response
 }
 
-/// Runs the program over the request's body. `place` is given back with the answer's body, so that a client who stops reading gets no
-/// further one for it; `suspect` is set when the program says that objects are missing.
+/// Runs the program over the request's body. `place` is given back with the answer's body, so that
+/// a client who stops reading gets no further one for it; `suspect` is set when the program says
+/// that objects are missing.
 pub(super) async fn call<B>(
     command: Prepared,
     body: B,
@@ -110,7 +118,10 @@ where
             drop(group);
             let said = stderr.await.unwrap_or_default();
             suspect.fetch_or(misses_objects(&said), Ordering::Relaxed);
-            return Err(GitError::Failed { what: "answering".to_owned(), detail: format!("{detail}; {}", known_cause(&said)) });
+            return Err(GitError::Failed {
+                what: "answering".to_owned(),
+                detail: format!("{detail}; {}", known_cause(&said)),
+            });
         }
         Err(_) => return Err(GitError::TimedOut { what: "answering".to_owned(), after: idle }),
     };
@@ -135,7 +146,8 @@ struct Life {
 }
 
 impl Life {
-    /// Waits for `work`, which speaks for the program's output; an error when neither it nor the input moved for `idle` or twice that.
+    /// Waits for `work`, which speaks for the program's output; an error when neither it nor the
+    /// input moved for `idle` or twice that.
     async fn span<T>(&self, work: impl Future<Output = T>) -> Result<T, Elapsed> {
         let mut work = pin!(work);
         loop {
@@ -147,7 +159,8 @@ impl Life {
     }
 }
 
-/// Copies the request's body to the program, a chunk at a time. When the client is cut off the program sees an early end.
+/// Copies the request's body to the program, a chunk at a time. When the client is cut off the
+/// program sees an early end.
 async fn feed<B>(body: B, mut stdin: pipe::Sender, life: Life, mut credit: Credit)
 where
     B: Body<Data = Bytes> + Send,
@@ -229,7 +242,8 @@ struct Running {
     suspect: Arc<AtomicBool>,
 }
 
-/// Streams the program's output. A task of its own reads it: nobody polls the body while the client takes nothing.
+/// Streams the program's output. A task of its own reads it: nobody polls the body while the client
+/// takes nothing.
 fn answer_body(mut running: Running, mut credit: Credit, place: Place) -> GitBody {
     // `Ok(None)` is the good end.
     let (sender, receiver) = mpsc::channel::<io::Result<Option<Bytes>>>(1);
@@ -239,18 +253,24 @@ fn answer_body(mut running: Running, mut credit: Credit, place: Place) -> GitBod
                 Ok(chunk) if chunk.is_empty() => break running.end().await,
                 Ok(chunk) => {
                     credit.earn(chunk.len());
-                    let Some(Ok(())) = credit.wait(sender.send(Ok(Some(chunk)))).await else { return };
+                    let Some(Ok(())) = credit.wait(sender.send(Ok(Some(chunk)))).await else {
+                        return;
+                    };
                 }
                 Err(error) => break Some(error),
             }
         };
         credit.wait(sender.send(end.map_or(Ok(None), Err))).await;
     }));
-    let frames = stream::try_unfold((receiver, reading, place), |(mut receiver, reading, place)| async move {
-        let too_slow = || Err(io::Error::new(io::ErrorKind::TimedOut, "the client read too slowly"));
-        let chunk = receiver.recv().await.unwrap_or_else(too_slow);
-        chunk.map(|chunk| Some((Frame::data(chunk?), (receiver, reading, place))))
-    });
+    let frames = stream::try_unfold(
+        (receiver, reading, place),
+        |(mut receiver, reading, place)| async move {
+            let too_slow =
+                || Err(io::Error::new(io::ErrorKind::TimedOut, "the client read too slowly"));
+            let chunk = receiver.recv().await.unwrap_or_else(too_slow);
+            chunk.map(|chunk| Some((Frame::data(chunk?), (receiver, reading, place))))
+        },
+    );
     StreamBody::new(frames).boxed_unsync()
 }
 
@@ -276,18 +296,25 @@ impl Running {
         let status = match tokio::time::timeout(self.life.idle, self.group.wait()).await {
             Ok(Ok(status)) => status,
             Ok(Err(error)) => return Some(error),
-            Err(_) => return Some(io::Error::new(io::ErrorKind::TimedOut, "git closed its output and does not end")),
+            Err(_) => {
+                return Some(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "git closed its output and does not end",
+                ));
+            }
         };
         drop(self.feeding);
         let said = self.stderr.await.unwrap_or_default();
         // Of a push, git tells its client alone, and does not fail.
-        let is_suspect = misses_objects(&said) || misses_objects(&String::from_utf8_lossy(&self.tail));
+        let is_suspect =
+            misses_objects(&said) || misses_objects(&String::from_utf8_lossy(&self.tail));
         self.suspect.fetch_or(is_suspect, Ordering::Relaxed);
         if status.success() {
             return None;
         }
         tracing::info!(%status, said = ?gist(&said), "git ended an exchange with an error");
-        // An answer that is broken off may lose its last bytes, and these tell the client why, such as that a commit is unknown.
+        // An answer that is broken off may lose its last bytes, and these tell the client why, such
+        // as that a commit is unknown.
         let has_said_why = String::from_utf8_lossy(&self.tail).contains("ERR upload-pack: ");
         (!has_said_why).then(|| io::Error::other("git failed"))
     }
@@ -312,23 +339,35 @@ mod tests {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", script]);
         let place = Places::default().take(&Principal::system("test"), false).unwrap();
-        call(command.into(), upload, place, suspect, Timeouts { idle: IDLE, client: IDLE }).await.unwrap().into_body()
+        call(command.into(), upload, place, suspect, Timeouts { idle: IDLE, client: IDLE })
+            .await
+            .unwrap()
+            .into_body()
     }
 
-    async fn run(script: &str, upload: impl Body<Data = Bytes, Error = io::Error> + Send + 'static) -> Result<Bytes, io::Error> {
+    async fn run(
+        script: &str,
+        upload: impl Body<Data = Bytes, Error = io::Error> + Send + 'static,
+    ) -> Result<Bytes, io::Error> {
         start(script, upload, Arc::default()).await.collect().await.map(|body| body.to_bytes())
     }
 
     #[tokio::test]
     async fn client_below_the_least_rate_loses_its_process() {
         let ticks = tokio_stream::wrappers::IntervalStream::new(tokio::time::interval(IDLE / 20));
-        let trickle = StreamBody::new(futures::StreamExt::map(ticks, |_| Ok(Frame::data(Bytes::from_static(b"x")))));
-        let said = tokio::time::timeout(30 * IDLE, run("echo; cat >/dev/null; echo cut off", trickle)).await;
+        let trickle = StreamBody::new(futures::StreamExt::map(ticks, |_| {
+            Ok(Frame::data(Bytes::from_static(b"x")))
+        }));
+        let said =
+            tokio::time::timeout(30 * IDLE, run("echo; cat >/dev/null; echo cut off", trickle))
+                .await;
         assert_eq!(said.expect("each byte keeps it alive").unwrap(), "cut off\n");
 
         let suspect = Arc::default();
-        let unread = start("echo; exec yes", StreamBody::new(stream::empty()), Arc::clone(&suspect)).await;
-        crate::tests::until("the program should be given up", || Arc::strong_count(&suspect) == 1).await;
+        let unread =
+            start("echo; exec yes", StreamBody::new(stream::empty()), Arc::clone(&suspect)).await;
+        crate::tests::until("the program should be given up", || Arc::strong_count(&suspect) == 1)
+            .await;
         assert_eq!(unread.collect().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
@@ -337,9 +376,15 @@ mod tests {
     async fn upload_may_take_longer_than_the_idle_limit() {
         let begun = Instant::now();
         let ticks = tokio_stream::wrappers::IntervalStream::new(tokio::time::interval(IDLE / 20));
-        let lasts = futures::StreamExt::take_while(ticks, move |_| std::future::ready(begun.elapsed() < 4 * IDLE));
-        let upload = StreamBody::new(futures::StreamExt::map(lasts, |_| Ok(Frame::data(Bytes::from_static(&[0; 8192])))));
-        let said = run("printf 'Content-Type: text/plain\\n\\n'; cat >/dev/null; echo received", upload).await;
+        let lasts = futures::StreamExt::take_while(ticks, move |_| {
+            std::future::ready(begun.elapsed() < 4 * IDLE)
+        });
+        let upload = StreamBody::new(futures::StreamExt::map(lasts, |_| {
+            Ok(Frame::data(Bytes::from_static(&[0; 8192])))
+        }));
+        let said =
+            run("printf 'Content-Type: text/plain\\n\\n'; cat >/dev/null; echo received", upload)
+                .await;
         assert_eq!(said.unwrap(), "received\n");
     }
 

@@ -1,5 +1,5 @@
-//! From what people call a commit to the commit: a ref of a hosted repository as state has it, or of another as git reads it there.
-//! Knows nothing of who asks.
+//! From what people call a commit to the commit: a ref of a hosted repository as state has it, or
+//! of another as git reads it there. Knows nothing of who asks.
 
 use std::{
     collections::HashMap,
@@ -19,7 +19,8 @@ use swell_model::{
 };
 use swell_raft::Node;
 
-/// Least time between two fetches of one repository for people who only read, so that made-up commits do not flood a forge.
+/// Least time between two fetches of one repository for people who only read, so that made-up
+/// commits do not flood a forge.
 const FETCH_PAUSE: Duration = Duration::from_secs(30);
 
 /// A commit, and the ref that led to it.
@@ -27,7 +28,8 @@ const FETCH_PAUSE: Duration = Duration::from_secs(30);
 pub struct FoundCommit {
     /// The commit that the ref points at.
     pub commit: CommitId,
-    /// The ref's full name. `HEAD` where only the commit was named: no branch is blamed for it, so none deploys it by itself.
+    /// The ref's full name. `HEAD` where only the commit was named: no branch is blamed for it, so
+    /// none deploys it by itself.
     pub git_ref: String,
 }
 
@@ -78,7 +80,8 @@ impl ResolveError {
 pub struct Commits {
     node: Node,
     mirrors: Option<Mirrors>,
-    /// The ends of the last fetches for readers, by address. Locked during such a fetch, so that there is one at a time.
+    /// The ends of the last fetches for readers, by address. Locked during such a fetch, so that
+    /// there is one at a time.
     fetched: Arc<Mutex<HashMap<String, Instant>>>,
 }
 
@@ -88,22 +91,30 @@ impl Commits {
         Self { node, mirrors, fetched: Arc::default() }
     }
 
-    /// Checks a source before it is proposed: the log keeps what the rules refuse, too, and an address may hold a password.
+    /// Checks a source before it is proposed: the log keeps what the rules refuse, too, and an
+    /// address may hold a password.
     ///
     /// # Errors
     /// [`ResolveError::Refused`], where this server would not fetch from it.
     pub fn check_source(&self, source: &Source) -> Result<(), ResolveError> {
         match (source, &self.mirrors) {
-            (Source::Remote(url), Some(mirrors)) => mirrors.check(url).map_err(ResolveError::Refused),
+            (Source::Remote(url), Some(mirrors)) => {
+                mirrors.check(url).map_err(ResolveError::Refused)
+            }
             _ => Ok(()),
         }
     }
 
-    /// The commit that `wanted` (a ref's full or short name; none: the default branch) names in the source of `pipeline` now.
+    /// The commit that `wanted` (a ref's full or short name; none: the default branch) names in the
+    /// source of `pipeline` now.
     ///
     /// # Errors
     /// [`ResolveError`], when there is no such ref or the repository cannot be read.
-    pub async fn resolve(&self, pipeline: &Pipeline, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {
+    pub async fn resolve(
+        &self,
+        pipeline: &Pipeline,
+        wanted: Option<String>,
+    ) -> Result<FoundCommit, ResolveError> {
         self.check_source(&pipeline.source)?;
         match &pipeline.source {
             Source::Hosted(repository) => self.resolve_hosted(repository.clone(), wanted).await,
@@ -111,12 +122,18 @@ impl Commits {
         }
     }
 
-    /// Opens this server's mirror of `url`, the source of `pipeline`. Updates it first if it lacks one of `wanted`. An update that has
-    /// begun goes on when the caller gives up.
+    /// Opens this server's mirror of `url`, the source of `pipeline`. Updates it first if it lacks
+    /// one of `wanted`. An update that has begun goes on when the caller gives up.
     ///
     /// # Errors
-    /// [`ResolveError`], when the mirror cannot be opened. An update that fails is no error: the commits are missing then.
-    pub async fn mirrored(&self, pipeline: &Pipeline, url: &str, wanted: &[CommitId]) -> Result<CommitFiles, ResolveError> {
+    /// [`ResolveError`], when the mirror cannot be opened. An update that fails is no error: the
+    /// commits are missing then.
+    pub async fn mirrored(
+        &self,
+        pipeline: &Pipeline,
+        url: &str,
+        wanted: &[CommitId],
+    ) -> Result<CommitFiles, ResolveError> {
         let mirrors = self.mirrors.as_ref().ok_or(ResolveError::NoMirrors)?;
         let mirror = mirrors.for_pipeline(pipeline).await?.of(url, None).await?;
         let files = mirror.commit_files();
@@ -138,13 +155,18 @@ impl Commits {
         Ok(files)
     }
 
-    async fn resolve_hosted(&self, name: RepositoryName, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {
+    async fn resolve_hosted(
+        &self,
+        name: RepositoryName,
+        wanted: Option<String>,
+    ) -> Result<FoundCommit, ResolveError> {
         let view = self.node.linearizable_view().await?;
         let read = tokio::task::spawn_blocking(move || {
             let Some(repository) = view.get::<Repository>(&key(name.as_str()))? else {
                 return Err(ResolveError::NoRepository(name));
             };
-            let wanted = wanted.unwrap_or_else(|| format!("refs/heads/{}", repository.default_branch));
+            let wanted =
+                wanted.unwrap_or_else(|| format!("refs/heads/{}", repository.default_branch));
             for candidate in candidates(&wanted) {
                 let found: Option<Ref> = view.get(&key(name.as_str()).then(candidate.as_str()))?;
                 if let Some(found) = found {
@@ -156,14 +178,25 @@ impl Commits {
         read.await.map_err(|error| ResolveError::Internal(error.to_string()))?
     }
 
-    async fn resolve_remote(&self, pipeline: &Pipeline, url: &str, wanted: Option<String>) -> Result<FoundCommit, ResolveError> {
+    async fn resolve_remote(
+        &self,
+        pipeline: &Pipeline,
+        url: &str,
+        wanted: Option<String>,
+    ) -> Result<FoundCommit, ResolveError> {
         let mirrors = self.mirrors.as_ref().ok_or(ResolveError::NoMirrors)?;
         let listed = mirrors.for_pipeline(pipeline).await?.ls_remote(url).await?;
-        let no_ref = |wanted: &str| ResolveError::NoRef { wanted: wanted.to_owned(), place: "the repository".to_owned() };
+        let no_ref = |wanted: &str| ResolveError::NoRef {
+            wanted: wanted.to_owned(),
+            place: "the repository".to_owned(),
+        };
         let wanted = wanted.or(listed.head).ok_or_else(|| no_ref("HEAD"))?;
         for candidate in candidates(&wanted) {
             if let Some((name, id)) = listed.refs.iter().find(|(name, _)| *name == candidate) {
-                let commit = id.as_str().parse().map_err(|error| ResolveError::Internal(format!("{error}")))?;
+                let commit = id
+                    .as_str()
+                    .parse()
+                    .map_err(|error| ResolveError::Internal(format!("{error}")))?;
                 return Ok(FoundCommit { commit, git_ref: name.clone() });
             }
         }
@@ -171,8 +204,8 @@ impl Commits {
     }
 }
 
-/// The full names that a short one may mean. Unlike in git the branch comes first: any developer can push a tag with the name of a
-/// protected branch.
+/// The full names that a short one may mean. Unlike in git the branch comes first: any developer
+/// can push a tag with the name of a protected branch.
 fn candidates(name: &str) -> Vec<String> {
     if name.starts_with("refs/") {
         return vec![name.to_owned()];

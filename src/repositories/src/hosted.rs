@@ -1,7 +1,9 @@
-//! Repositories that Groundswell hosts: the refs are state and the objects are bundles, both kept elsewhere; what lies on disk here
-//! is a cache that can be thrown away. Knows neither Raft nor the content store: it asks a [`PushSink`].
+//! Repositories that Groundswell hosts: the refs are state and the objects are bundles, both kept
+//! elsewhere; what lies on disk here is a cache that can be thrown away. Knows neither Raft nor the
+//! content store: it asks a [`PushSink`].
 //!
-//! Refs in a cache change in three ways, never at once (`changing`): a push that was accepted, catching up with state, and packing.
+//! Refs in a cache change in three ways, never at once (`changing`): a push that was accepted,
+//! catching up with state, and packing.
 
 mod following;
 mod merging;
@@ -44,7 +46,8 @@ use swell_system::disk_space::{self, DiskSpace, NoSpace};
 const PUSH_BYTES_MAX: u64 = 4 << 30;
 /// The least that a push may need, in bytes.
 const PUSH_BYTES_MIN: u64 = 1 << 20;
-/// How often a push is on the disk before git answers: as git received it, as a bundle, and in the content store, which may share the disk.
+/// How often a push is on the disk before git answers: as git received it, as a bundle, and in the
+/// content store, which may share the disk.
 const PUSH_COPIES: u64 = 3;
 /// The most bytes of a listing of missing objects: about a million.
 const MISSING_BYTES_MAX: usize = 64 << 20;
@@ -77,11 +80,19 @@ pub struct HostedRepositories {
 }
 
 impl HostedRepositories {
-    /// Keeps caches below `root`, which is created. Left-overs of an earlier process are removed. Errors: the disk.
+    /// Keeps caches below `root`, which is created. Left-overs of an earlier process are removed.
+    /// Errors: the disk.
     pub async fn open(root: impl Into<PathBuf>, sink: Arc<dyn PushSink>) -> Result<Self, GitError> {
         let git = Git::with_config_in(&root.into()).await?;
         let root = git.folder().to_owned();
-        let hosted = Self { root, git, sink, caches: Arc::default(), places: Places::default(), disk_space: disk_space::of };
+        let hosted = Self {
+            root,
+            git,
+            sink,
+            caches: Arc::default(),
+            places: Places::default(),
+            disk_space: disk_space::of,
+        };
         files::remove(&hosted.incoming()).await?;
         leftovers::remove_all(&hosted.root).await?;
         for folder in [hosted.incoming(), hosted.hooks()] {
@@ -122,12 +133,21 @@ impl HostedRepositories {
     pub fn is_push(sub_path: &str, query: Option<&str>) -> bool {
         sub_path == "git-receive-pack"
             || (sub_path == "info/refs"
-                && query.is_some_and(|query| query.split('&').any(|pair| pair == "service=git-receive-pack")))
+                && query.is_some_and(|query| {
+                    query.split('&').any(|pair| pair == "service=git-receive-pack")
+                }))
     }
 
-    /// Answers one request of git's smart HTTP protocol (gitprotocol-http(5)). `sub_path` is what follows the repository in the
-    /// path: `info/refs`, `git-upload-pack` or `git-receive-pack`. Errors become answers that git shows to its user.
-    pub async fn serve<B>(&self, name: &RepositoryName, sub_path: &str, access: Access, request: Request<B>) -> Response<GitBody>
+    /// Answers one request of git's smart HTTP protocol (gitprotocol-http(5)). `sub_path` is what
+    /// follows the repository in the path: `info/refs`, `git-upload-pack` or `git-receive-pack`.
+    /// Errors become answers that git shows to its user.
+    pub async fn serve<B>(
+        &self,
+        name: &RepositoryName,
+        sub_path: &str,
+        access: Access,
+        request: Request<B>,
+    ) -> Response<GitBody>
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Display + Send,
@@ -143,7 +163,10 @@ impl HostedRepositories {
             }
         };
         if request.method() != method {
-            return cgi::plain(StatusCode::METHOD_NOT_ALLOWED, format!("`{sub_path}` takes {method} only"));
+            return cgi::plain(
+                StatusCode::METHOD_NOT_ALLOWED,
+                format!("`{sub_path}` takes {method} only"),
+            );
         }
         let is_push = Self::is_push(sub_path, request.uri().query());
         let client = match access {
@@ -151,7 +174,9 @@ impl HostedRepositories {
             Access::Read { .. } if is_push => {
                 return cgi::plain(
                     StatusCode::FORBIDDEN,
-                    format!("you may fetch from `{name}`, not push; ask for a token that may deploy"),
+                    format!(
+                        "you may fetch from `{name}`, not push; ask for a token that may deploy"
+                    ),
                 );
             }
             Access::Read { fetcher } => fetcher,
@@ -162,9 +187,9 @@ impl HostedRepositories {
                 tracing::warn!(%error, repository = %name, sub_path, "failed to serve a repository");
                 let status = match error {
                     GitError::NoRepository { .. } => StatusCode::NOT_FOUND,
-                    GitError::TimedOut { .. } | GitError::Killed { .. } | GitError::State { .. } => {
-                        StatusCode::SERVICE_UNAVAILABLE
-                    }
+                    GitError::TimedOut { .. }
+                    | GitError::Killed { .. }
+                    | GitError::State { .. } => StatusCode::SERVICE_UNAVAILABLE,
                     GitError::NoSpace(_) => StatusCode::INSUFFICIENT_STORAGE,
                     _ => StatusCode::INTERNAL_SERVER_ERROR,
                 };
@@ -186,21 +211,31 @@ impl HostedRepositories {
         B::Error: Display + Send,
     {
         let git_dir = self.refresh(name).await?;
-        // Only now, so that those who wait for a busy repository take no place from other repositories.
+        // Only now, so that those who wait for a busy repository take no place from other
+        // repositories.
         let Some(place) = self.places.take(&client, is_push) else {
             let kind = if is_push { "pushes" } else { "fetches" };
-            let why =
-                format!("{client} has its share of the {kind} that this server serves at once; try again when some have ended");
+            let why = format!(
+                "{client} has its share of the {kind} that this server serves at once; try again when some have ended"
+            );
             return Ok(cgi::plain(StatusCode::TOO_MANY_REQUESTS, why));
         };
         let command = self.git.command("answering");
-        let command = if is_push { command.writing(&git_dir).reading(&self.hook()) } else { command.reading(&git_dir) };
+        let command = if is_push {
+            command.writing(&git_dir).reading(&self.hook())
+        } else {
+            command.reading(&git_dir)
+        };
         let mut git = command.prepare()?;
         let command = &mut git.command;
-        command.arg("http-backend").env("GIT_PROJECT_ROOT", &self.root).env("GIT_HTTP_EXPORT_ALL", "1");
+        command
+            .arg("http-backend")
+            .env("GIT_PROJECT_ROOT", &self.root)
+            .env("GIT_HTTP_EXPORT_ALL", "1");
         cgi::describe(command, &request, &format!("/{name}.git/{sub_path}"));
         if is_push {
-            // Git lets known users push, and this is enough for it to know; the name itself goes another way.
+            // Git lets known users push, and this is enough for it to know; the name itself goes
+            // another way.
             command.env("REMOTE_USER", "pusher");
             // Said anew each time, and last: a push past our hook would be accepted by nobody.
             command
@@ -225,12 +260,19 @@ impl HostedRepositories {
         cgi::call(git, request.into_body(), place, self.cache(name).suspect, cgi::TIMEOUTS).await
     }
 
-    /// How many bytes a push may send now. Errors: the disk is full, which git shows before it sends anything.
+    /// How many bytes a push may send now. Errors: the disk is full, which git shows before it
+    /// sends anything.
     fn push_bytes_max(&self) -> Result<u64, GitError> {
-        let space = (self.disk_space)(&self.root).map_err(GitError::io("ask for the space of", &self.root))?;
+        let space = (self.disk_space)(&self.root)
+            .map_err(GitError::io("ask for the space of", &self.root))?;
         let needed = PUSH_BYTES_MIN * PUSH_COPIES;
         if space.available < needed {
-            return Err(NoSpace { needed: Some(needed), available: space.available, path: self.root.clone() }.into());
+            return Err(NoSpace {
+                needed: Some(needed),
+                available: space.available,
+                path: self.root.clone(),
+            }
+            .into());
         }
         Ok(PUSH_BYTES_MAX.min(space.available / PUSH_COPIES))
     }
@@ -238,27 +280,40 @@ impl HostedRepositories {
     /// Errors: the disk has no room for so many copies of the bundles.
     fn check_space(&self, bundles: &[Bundle], copies: u64) -> Result<(), GitError> {
         let size: u64 = bundles.iter().map(|bundle| bundle.size.0).sum();
-        let space = (self.disk_space)(&self.root).map_err(GitError::io("ask for the space of", &self.root))?;
+        let space = (self.disk_space)(&self.root)
+            .map_err(GitError::io("ask for the space of", &self.root))?;
         if space.available / copies < size {
             let needed = Some(size.saturating_mul(copies));
-            return Err(NoSpace { needed, available: space.available, path: self.root.clone() }.into());
+            return Err(
+                NoSpace { needed, available: space.available, path: self.root.clone() }.into()
+            );
         }
         Ok(())
     }
 
     /// Reads commits of a repository as it is agreed now. Errors: as of [`Self::refresh`].
     pub async fn commit_files(&self, name: &RepositoryName) -> Result<CommitFiles, GitError> {
-        Ok(CommitFiles { git: self.git.clone(), git_dir: self.refresh(name).await?, name: name.to_string() })
+        Ok(CommitFiles {
+            git: self.git.clone(),
+            git_dir: self.refresh(name).await?,
+            name: name.to_string(),
+        })
     }
 
-    /// Makes the cache what is agreed now, from bundles where objects are missing, from nothing where it is lost or broken;
-    /// returns its folder, a bare repository. While no ref moves it waits for nobody, starts no process and
-    /// reads one record. What it has begun goes on when the caller gives up, so that callers with little time do not begin again and again.
+    /// Makes the cache what is agreed now, from bundles where objects are missing, from nothing
+    /// where it is lost or broken; returns its folder, a bare repository. While no ref moves it
+    /// waits for nobody, starts no process and reads one record. What it has begun goes on when the
+    /// caller gives up, so that callers with little time do not begin again and again.
     ///
-    /// Errors: `NoRepository` for a name that state does not know; `State`; `Io`; `Failed` when the bundles do not hold the refs.
+    /// Errors: `NoRepository` for a name that state does not know; `State`; `Io`; `Failed` when the
+    /// bundles do not hold the refs.
     pub async fn refresh(&self, name: &RepositoryName) -> Result<PathBuf, GitError> {
         let git_dir = self.git_dir(name);
-        let revision = self.sink.revision(name).await.map_err(|error| in_state("reading the revision of", name, &error))?;
+        let revision = self
+            .sink
+            .revision(name)
+            .await
+            .map_err(|error| in_state("reading the revision of", name, &error))?;
         if revision.is_none() && !tokio::fs::try_exists(&git_dir).await.unwrap_or(true) {
             // Before anything is kept for the name: people ask for what they like.
             return Err(no_repository(name));
@@ -269,14 +324,22 @@ impl HostedRepositories {
         }
         let (hosted, repository) = (self.clone(), name.clone());
         let task = tokio::spawn(async move { hosted.catch_up(&repository, revision).await });
-        task.await
-            .map_err(|error| GitError::State { what: format!("updating the cache of `{name}`"), detail: error.to_string() })?
+        task.await.map_err(|error| GitError::State {
+            what: format!("updating the cache of `{name}`"),
+            detail: error.to_string(),
+        })?
     }
 
-    /// The part of [`Self::refresh`] that may take long. `revision` is the one that its caller has read.
-    async fn catch_up(&self, name: &RepositoryName, revision: Option<u64>) -> Result<PathBuf, GitError> {
+    /// The part of [`Self::refresh`] that may take long. `revision` is the one that its caller has
+    /// read.
+    async fn catch_up(
+        &self,
+        name: &RepositoryName,
+        revision: Option<u64>,
+    ) -> Result<PathBuf, GitError> {
         let (cache, git_dir) = (self.cache(name), self.git_dir(name));
-        // Before the turn, as it takes a minute in a large repository: others go on meanwhile with what there is.
+        // Before the turn, as it takes a minute in a large repository: others go on meanwhile with
+        // what there is.
         let mut check = None;
         if cache.suspect.load(Ordering::Relaxed)
             && let Ok(right) = cache.checking.try_acquire()
@@ -285,14 +348,21 @@ impl HostedRepositories {
             check = Some((self.missing_objects(&git_dir).await, right));
         }
         let Some(_turn) = cache.turn().await else {
-            return Err(GitError::TimedOut { what: format!("waiting for other changes to `{name}`"), after: TURN_TIMEOUT });
+            return Err(GitError::TimedOut {
+                what: format!("waiting for other changes to `{name}`"),
+                after: TURN_TIMEOUT,
+            });
         };
         if check.is_none() && is_current(&cache, &git_dir, revision).await {
             return Ok(git_dir);
         }
         cache.compare();
         // Read after the turn has come: a push that was just accepted is in it.
-        let state = self.sink.state(name).await.map_err(|error| in_state("reading the refs of", name, &error))?;
+        let state = self
+            .sink
+            .state(name)
+            .await
+            .map_err(|error| in_state("reading the refs of", name, &error))?;
         let Some(state) = state else {
             // Deleted, or never there: nothing may be served from an old cache.
             files::remove(&git_dir).await?;
@@ -308,34 +378,53 @@ impl HostedRepositories {
         cache.compared(state.revision);
         // Only now do refs lead to the new objects. Nobody waits for it.
         if has_new_packs {
-            let (git, cache, git_dir, name) = (self.git.clone(), cache.clone(), git_dir.clone(), name.clone());
+            let (git, cache, git_dir, name) =
+                (self.git.clone(), cache.clone(), git_dir.clone(), name.clone());
             tokio::spawn(async move { tidy(&git, &cache, &git_dir, &name).await });
         }
         Ok(git_dir)
     }
 
-    async fn update(&self, name: &RepositoryName, git_dir: &Path, state: &RepositoryState) -> Result<(), GitError> {
+    async fn update(
+        &self,
+        name: &RepositoryName,
+        git_dir: &Path,
+        state: &RepositoryState,
+    ) -> Result<(), GitError> {
         self.create(git_dir, &state.default_branch).await?;
-        let present: BTreeMap<String, CommitId> = local_refs(&self.git, git_dir).await?.into_iter().collect();
+        let present: BTreeMap<String, CommitId> =
+            local_refs(&self.git, git_dir).await?.into_iter().collect();
         if present == state.refs {
             return Ok(());
         }
-        let changed: Vec<(&String, &CommitId)> = state.refs.iter().filter(|(name, id)| present.get(*name) != Some(id)).collect();
+        let changed: Vec<(&String, &CommitId)> =
+            state.refs.iter().filter(|(name, id)| present.get(*name) != Some(id)).collect();
         let wanted: BTreeSet<&CommitId> = changed.iter().map(|(_, id)| *id).collect();
         if !self.has_all(git_dir, &wanted, &present).await? {
             self.apply_bundles(git_dir, &self.bundles(name).await?).await?;
             if !self.has_all(git_dir, &wanted, &present).await? {
                 let detail = "objects of its refs are in none of its bundles".to_owned();
-                return Err(GitError::Failed { what: "rebuilding a repository".to_owned(), detail });
+                return Err(GitError::Failed {
+                    what: "rebuilding a repository".to_owned(),
+                    detail,
+                });
             }
         }
         // First what goes: a name may stand in the way of a new one.
-        let gone: String =
-            present.keys().filter(|name| !state.refs.contains_key(*name)).map(|name| format!("delete {name}\n")).collect();
-        let new: String = changed.iter().map(|(name, id)| format!("update {name} {id}\n")).collect();
+        let gone: String = present
+            .keys()
+            .filter(|name| !state.refs.contains_key(*name))
+            .map(|name| format!("delete {name}\n"))
+            .collect();
+        let new: String =
+            changed.iter().map(|(name, id)| format!("update {name} {id}\n")).collect();
         for commands in [gone, new] {
             if !commands.is_empty() {
-                let update = self.git.command("changing refs").in_repository(git_dir).args(["update-ref", "--stdin"]);
+                let update = self
+                    .git
+                    .command("changing refs")
+                    .in_repository(git_dir)
+                    .args(["update-ref", "--stdin"]);
                 update.stdin(commands).run_ok().await?;
             }
         }
@@ -365,15 +454,19 @@ impl HostedRepositories {
             ("uploadpack", "allowAnySHA1InWant = true"),
             ("uploadpack", "allowFilter = true"),
         ];
-        let config = settings.map(|(section, setting)| format!("[{section}]\n\t{setting}\n")).concat();
+        let config =
+            settings.map(|(section, setting)| format!("[{section}]\n\t{setting}\n")).concat();
         files::append(&git_dir.join("config"), config).await?;
         // Last, since its presence says that the rest is done.
         let head = self.git.command("naming the default branch").in_repository(git_dir);
-        head.args(["symbolic-ref", "HEAD", &format!("refs/heads/{default_branch}")]).run_ok().await?;
+        head.args(["symbolic-ref", "HEAD", &format!("refs/heads/{default_branch}")])
+            .run_ok()
+            .await?;
         Ok(())
     }
 
-    /// Whether everything that `wanted` leads to is there; what refs have already is taken as whole.
+    /// Whether everything that `wanted` leads to is there; what refs have already is taken as
+    /// whole.
     async fn has_all(
         &self,
         git_dir: &Path,
@@ -381,9 +474,14 @@ impl HostedRepositories {
         present: &BTreeMap<String, CommitId>,
     ) -> Result<bool, GitError> {
         let wanted = wanted.iter().map(|id| format!("{id}\n"));
-        let revisions: String = wanted.chain(present.values().map(|id| format!("^{id}\n"))).collect();
-        let walk =
-            self.git.command("looking for objects").in_repository(git_dir).args(["rev-list", "--objects", "--quiet", "--stdin"]);
+        let revisions: String =
+            wanted.chain(present.values().map(|id| format!("^{id}\n"))).collect();
+        let walk = self.git.command("looking for objects").in_repository(git_dir).args([
+            "rev-list",
+            "--objects",
+            "--quiet",
+            "--stdin",
+        ]);
         Ok(walk.stdin(revisions).run().await?.success)
     }
 
@@ -400,11 +498,20 @@ impl HostedRepositories {
     }
 
     /// Returns the commits that the bundle builds on, which may be in the repository `lender`.
-    async fn apply_bundle(&self, git_dir: &Path, lender: Option<&Path>, bundle: &Bundle) -> Result<Vec<CommitId>, GitError> {
+    async fn apply_bundle(
+        &self,
+        git_dir: &Path,
+        lender: Option<&Path>,
+        bundle: &Bundle,
+    ) -> Result<Vec<CommitId>, GitError> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let digest = bundle.digest;
         // A rebuild and a merge may take in the same bundle at once.
-        let path = self.incoming().join(format!("{}-{}", digest.hex(), COUNT.fetch_add(1, Ordering::Relaxed)));
+        let path = self.incoming().join(format!(
+            "{}-{}",
+            digest.hex(),
+            COUNT.fetch_add(1, Ordering::Relaxed)
+        ));
         let _removed_at_the_end = RemoveFile(path.clone());
         self.sink.bundle(bundle, &path).await.map_err(|detail| GitError::State {
             what: format!("fetching the bundle {}", digest.short()),
@@ -422,14 +529,18 @@ async fn is_current(cache: &Cache, git_dir: &Path, revision: Option<u64>) -> boo
 }
 
 fn no_repository(name: &RepositoryName) -> GitError {
-    GitError::NoRepository { url: name.to_string(), detail: "this cluster hosts none of that name".to_owned() }
+    GitError::NoRepository {
+        url: name.to_string(),
+        detail: "this cluster hosts none of that name".to_owned(),
+    }
 }
 
 fn in_state(what: &str, name: &RepositoryName, error: &SinkError) -> GitError {
     GitError::State { what: format!("{what} `{name}`"), detail: error.to_string() }
 }
 
-/// Whether git only tries whether it may push, as it does before a large push: one flush packet, `0000` (remote-curl.c).
+/// Whether git only tries whether it may push, as it does before a large push: one flush packet,
+/// `0000` (remote-curl.c).
 fn is_probe<B>(request: &Request<B>) -> bool {
     request.headers().get(CONTENT_LENGTH).is_some_and(|length| length.as_bytes() == b"4")
 }

@@ -9,10 +9,17 @@ use swell_git::{
 };
 use swell_model::ids::RepositoryName;
 
-/// Packs what many small pushes left in a cache. Git decides whether there are enough objects, and lets one pack them at a time.
+/// Packs what many small pushes left in a cache. Git decides whether there are enough objects, and
+/// lets one pack them at a time.
 pub(super) async fn tidy(git: &Git, cache: &Cache, git_dir: &Path, repository: &RepositoryName) {
     // It runs beside pushes, so it may lock no ref.
-    let gc = git.command("tidying up").in_repository(git_dir).args(["-c", "gc.packRefs=false", "gc", "--auto", "--quiet"]);
+    let gc = git.command("tidying up").in_repository(git_dir).args([
+        "-c",
+        "gc.packRefs=false",
+        "gc",
+        "--auto",
+        "--quiet",
+    ]);
     if let Err(error) = gc.timeout(NETWORK_TIMEOUT).run_ok().await {
         tracing::warn!(%error, %repository, "failed to tidy the cache of a repository");
     }

@@ -1,5 +1,5 @@
-//! Holds a client to a least rate: waiting for it spends its credit of time, and each byte earns a little back. Time in which the server
-//! works does not count. Knows nothing of what is sent.
+//! Holds a client to a least rate: waiting for it spends its credit of time, and each byte earns a
+//! little back. Time in which the server works does not count. Knows nothing of what is sent.
 
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ impl Credit {
 
     /// Counts bytes that the client sent or took.
     pub fn earn(&mut self, bytes: usize) {
-        self.left = self.max.min(self.left + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MIN));
+        self.left =
+            self.max.min(self.left + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MIN));
     }
 }

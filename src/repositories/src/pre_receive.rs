@@ -1,8 +1,10 @@
-//! The pre-receive hook: git has received a push and asks whether it is accepted. The push is made durable and agreed through the
-//! [`PushSink`], and only then does git go on. Knows neither where bundles are kept nor how refs are agreed.
+//! The pre-receive hook: git has received a push and asks whether it is accepted. The push is made
+//! durable and agreed through the [`PushSink`], and only then does git go on. Knows neither where
+//! bundles are kept nor how refs are agreed.
 //!
-//! The hook speaks over a socket that it inherits as descriptor 3 through git's own processes. So when this process dies, the
-//! hook reads an end and refuses; and when all of git's processes have ended, we read an end and let the next push in.
+//! The hook speaks over a socket that it inherits as descriptor 3 through git's own processes. So
+//! when this process dies, the hook reads an end and refuses; and when all of git's processes have
+//! ended, we read an end and let the next push in.
 
 use std::{
     collections::BTreeSet,
@@ -45,13 +47,15 @@ use swell_model::{
 
 /// The most bytes that the hook may send: [`UPDATES_MAX`] lines of two ids and a name.
 const HOOK_BYTES_MAX: u64 = 1 << 20;
-/// How long storing a bundle may take, and then agreeing on the refs, before the pusher is told to try again.
+/// How long storing a bundle may take, and then agreeing on the refs, before the pusher is told to
+/// try again.
 const SINK_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long git's processes may take to end once they have our answer.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
 const SOCKET_IN_HOOK: usize = 3;
 
-/// What git runs before it accepts a push. Plain sh, so that it starts in a millisecond and needs no version of ours.
+/// What git runs before it accepts a push. Plain sh, so that it starts in a millisecond and needs
+/// no version of ours.
 pub(super) const PRE_RECEIVE: &str = "\
 #!/bin/sh
 # Written by Groundswell at each start. Asks the server that runs this git whether the push is accepted.
@@ -92,8 +96,9 @@ struct HookRequest {
 }
 
 impl PushSession {
-    /// Lets `git` inherit the hook's socket, and answers on it in a task of its own: a pusher who leaves must not leave a
-    /// half-made decision. The command must be spawned and dropped soon, as it holds the other end.
+    /// Lets `git` inherit the hook's socket, and answers on it in a task of its own: a pusher who
+    /// leaves must not leave a half-made decision. The command must be spawned and dropped soon, as
+    /// it holds the other end.
     pub async fn attach(self, git: &mut Prepared) -> Result<(), GitError> {
         let ours_and_theirs = StdUnixStream::pair().and_then(|(ours, theirs)| {
             ours.set_nonblocking(true)?;
@@ -106,13 +111,16 @@ impl PushSession {
         tokio::spawn(async move {
             let (reader, writer) = ours.into_split();
             let mut reader = BufReader::new(reader);
-            // The pack is received before the hook runs, and that takes as long as the pusher's line is slow. It ends with git.
+            // The pack is received before the hook runs, and that takes as long as the pusher's
+            // line is slow. It ends with git.
             if let Err(error) = reader.fill_buf().await {
                 tracing::debug!(%error, "push ended before the hook ran");
             }
             let answer = self.attend(&mut reader, writer);
             let end =
-                tokio::time::timeout(NETWORK_TIMEOUT + 2 * SINK_TIMEOUT + END_TIMEOUT, answer).await.unwrap_or(PushEnd::Late);
+                tokio::time::timeout(NETWORK_TIMEOUT + 2 * SINK_TIMEOUT + END_TIMEOUT, answer)
+                    .await
+                    .unwrap_or(PushEnd::Late);
             until_end(&mut reader).await;
             if end == PushEnd::Late {
                 tracing::warn!(repository = %self.repository, "push did not end in time");
@@ -131,7 +139,11 @@ impl PushSession {
     }
 
     /// Answers the hook and waits until git has ended.
-    async fn attend(&self, reader: &mut BufReader<OwnedReadHalf>, mut writer: OwnedWriteHalf) -> PushEnd {
+    async fn attend(
+        &self,
+        reader: &mut BufReader<OwnedReadHalf>,
+        mut writer: OwnedWriteHalf,
+    ) -> PushEnd {
         let request = match read_hook(reader).await {
             Ok(Some(request)) => request,
             // Git refused by itself, or the pusher left.
@@ -160,7 +172,8 @@ impl PushSession {
         tracing::info!(repository = %self.repository, pusher = %self.pusher, updates, verdict, "push answered");
         send(&mut writer, verdict, &words).await;
         drop(writer);
-        // Git now moves the objects in and changes its refs; nobody else may touch them until its processes have ended.
+        // Git now moves the objects in and changes its refs; nobody else may touch them until its
+        // processes have ended.
         if tokio::time::timeout(END_TIMEOUT, until_end(reader)).await.is_err() {
             return PushEnd::Late;
         }
@@ -173,8 +186,8 @@ impl PushSession {
         PushEnd::Answered
     }
 
-    /// Whether git has written the new refs, which it does after it has moved their objects in. It has not where the pusher left. Reads the
-    /// refs' files, to start no process during the turn.
+    /// Whether git has written the new refs, which it does after it has moved their objects in. It
+    /// has not where the pusher left. Reads the refs' files, to start no process during the turn.
     async fn has_moved_refs(&self, updates: &[RefUpdate]) -> bool {
         for update in updates {
             let Some(new) = &update.new else { continue };
@@ -186,10 +199,12 @@ impl PushSession {
         true
     }
 
-    /// Checks what the state machine cannot, makes the bundle and stores it. Refs that move meanwhile do no harm: the bundle lacks only what
-    /// accepted pushes have brought, and the state machine compares the refs. Returns the push, with the line for its pusher.
+    /// Checks what the state machine cannot, makes the bundle and stores it. Refs that move
+    /// meanwhile do no harm: the bundle lacks only what accepted pushes have brought, and the state
+    /// machine compares the refs. Returns the push, with the line for its pusher.
     async fn prepare(&self, mut request: HookRequest) -> Result<(PushRequest, String), String> {
-        let refs = local_refs(&self.git, &self.git_dir).await.map_err(|error| self.broken(error))?;
+        let refs =
+            local_refs(&self.git, &self.git_dir).await.map_err(|error| self.broken(error))?;
         check_names(&request.updates, refs.iter().map(|(name, _)| name.as_str()))?;
         let quarantine = self.quarantine(request.quarantine)?;
         self.check_branches_are_commits(&request.updates, &quarantine).await?;
@@ -197,14 +212,27 @@ impl PushSession {
 
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let path = self.incoming.join(format!("{}-{}-{number}.bundle", self.repository, std::process::id()));
+        let path = self.incoming.join(format!(
+            "{}-{}-{number}.bundle",
+            self.repository,
+            std::process::id()
+        ));
         let _removed_at_the_end = RemoveFile(path.clone());
         let existing: BTreeSet<CommitId> = refs.into_iter().map(|(_, id)| id).collect();
-        let written = bundle::write(&self.git, &self.git_dir, &quarantine, &request.updates, &existing, &path).await;
+        let written = bundle::write(
+            &self.git,
+            &self.git_dir,
+            &quarantine,
+            &request.updates,
+            &existing,
+            &path,
+        )
+        .await;
         let bundle = if written.map_err(|error| self.broken(error))? {
             let stored = tokio::time::timeout(SINK_TIMEOUT, self.sink.store(&path)).await;
-            let stored =
-                stored.map_err(|_| format!("the push was not stored within {} s; push again", SINK_TIMEOUT.as_secs()))?;
+            let stored = stored.map_err(|_| {
+                format!("the push was not stored within {} s; push again", SINK_TIMEOUT.as_secs())
+            })?;
             Some(stored.map_err(|error| error.for_pusher())?)
         } else {
             None
@@ -249,30 +277,53 @@ impl PushSession {
         })
     }
 
-    /// Marks the branches that would lose commits, which the state machine cannot see. One whose ancestry git cannot tell counts as such.
-    async fn mark_forced(&self, updates: &mut [RefUpdate], quarantine: &Quarantine) -> Result<(), String> {
+    /// Marks the branches that would lose commits, which the state machine cannot see. One whose
+    /// ancestry git cannot tell counts as such.
+    async fn mark_forced(
+        &self,
+        updates: &mut [RefUpdate],
+        quarantine: &Quarantine,
+    ) -> Result<(), String> {
         for update in updates {
-            let (Some(old), Some(new), true) = (&update.old, &update.new, update.name.starts_with("refs/heads/")) else {
+            let (Some(old), Some(new), true) =
+                (&update.old, &update.new, update.name.starts_with("refs/heads/"))
+            else {
                 continue;
             };
-            let check = self.git.command("comparing commits").in_repository(&self.git_dir).envs(quarantine.env.iter().cloned());
-            update.is_forced = !check.is_ancestor(old, new).await.map_err(|error| self.broken(error))?;
+            let check = self
+                .git
+                .command("comparing commits")
+                .in_repository(&self.git_dir)
+                .envs(quarantine.env.iter().cloned());
+            update.is_forced =
+                !check.is_ancestor(old, new).await.map_err(|error| self.broken(error))?;
         }
         Ok(())
     }
 
     /// Git finds this out only after the hook, when we have agreed already.
-    async fn check_branches_are_commits(&self, updates: &[RefUpdate], quarantine: &Quarantine) -> Result<(), String> {
-        let new: Vec<(&str, &CommitId)> = updates.iter().filter_map(|u| Some((u.name.as_str(), u.new.as_ref()?))).collect();
+    async fn check_branches_are_commits(
+        &self,
+        updates: &[RefUpdate],
+        quarantine: &Quarantine,
+    ) -> Result<(), String> {
+        let new: Vec<(&str, &CommitId)> =
+            updates.iter().filter_map(|u| Some((u.name.as_str(), u.new.as_ref()?))).collect();
         let ids: String = new.iter().map(|(_, id)| format!("{id}\n")).collect();
-        let check =
-            self.git.command("looking at what was pushed").in_repository(&self.git_dir).envs(quarantine.env.iter().cloned());
+        let check = self
+            .git
+            .command("looking at what was pushed")
+            .in_repository(&self.git_dir)
+            .envs(quarantine.env.iter().cloned());
         let check = check.args(["cat-file", "--batch-check=%(objecttype)"]).stdin(ids);
         let types = check.run_ok().await.map_err(|error| self.broken(error))?;
         let types = String::from_utf8_lossy(&types);
         for ((name, id), kind) in new.iter().zip(types.lines()) {
             if name.starts_with("refs/heads/") && kind != "commit" {
-                return Err(format!("`{name}` would be {} ({kind}), but a branch must be a commit", id.short()));
+                return Err(format!(
+                    "`{name}` would be {} ({kind}), but a branch must be a commit",
+                    id.short()
+                ));
             }
         }
         Ok(())
@@ -285,9 +336,13 @@ async fn until_end(reader: &mut BufReader<OwnedReadHalf>) {
     while let Ok(1..) = reader.read(&mut nothing).await {}
 }
 
-async fn read_hook(reader: &mut BufReader<tokio::net::unix::OwnedReadHalf>) -> Result<Option<HookRequest>, String> {
+async fn read_hook(
+    reader: &mut BufReader<tokio::net::unix::OwnedReadHalf>,
+) -> Result<Option<HookRequest>, String> {
     let mut lines = reader.take(HOOK_BYTES_MAX).lines();
-    let mut next = async || lines.next_line().await.map_err(|error| format!("the push could not be read: {error}"));
+    let mut next = async || {
+        lines.next_line().await.map_err(|error| format!("the push could not be read: {error}"))
+    };
     let Some(quarantine) = next().await? else { return Ok(None) };
     let quarantine = Some(quarantine).filter(|path| !path.is_empty()).map(PathBuf::from);
     let mut updates = Vec::new();
@@ -309,7 +364,10 @@ fn parse_update(line: &str) -> Option<RefUpdate> {
 }
 
 /// Refuses what git would refuse only after the hook, and what is not a branch or a tag.
-fn check_names<'a>(updates: &'a [RefUpdate], existing: impl Iterator<Item = &'a str>) -> Result<(), String> {
+fn check_names<'a>(
+    updates: &'a [RefUpdate],
+    existing: impl Iterator<Item = &'a str>,
+) -> Result<(), String> {
     if updates.is_empty() || updates.len() > UPDATES_MAX {
         return Err(format!("a push may change at most {UPDATES_MAX} refs; push in several parts"));
     }
@@ -317,17 +375,22 @@ fn check_names<'a>(updates: &'a [RefUpdate], existing: impl Iterator<Item = &'a 
     for RefUpdate { name, .. } in updates {
         let is_ours = name.starts_with("refs/heads/") || name.starts_with("refs/tags/");
         if !is_ours || !is_ref_name(name) {
-            return Err(format!("`{name}` is not kept here; push to `refs/heads/…` or `refs/tags/…`"));
+            return Err(format!(
+                "`{name}` is not kept here; push to `refs/heads/…` or `refs/tags/…`"
+            ));
         }
         if !seen.insert(name.as_str()) {
             return Err(format!("`{name}` is changed twice in one push"));
         }
     }
-    let deleted: BTreeSet<&str> = updates.iter().filter(|u| u.new.is_none()).map(|u| u.name.as_str()).collect();
-    let kept: Vec<&str> = existing.chain(seen.iter().copied()).filter(|name| !deleted.contains(name)).collect();
+    let deleted: BTreeSet<&str> =
+        updates.iter().filter(|u| u.new.is_none()).map(|u| u.name.as_str()).collect();
+    let kept: Vec<&str> =
+        existing.chain(seen.iter().copied()).filter(|name| !deleted.contains(name)).collect();
     for update in updates.iter().filter(|update| update.new.is_some()) {
         // Also against what is deleted in the same push: git does not do both in one transaction.
-        let others = kept.iter().chain(&deleted).filter(|other| exclude_each_other(other, &update.name));
+        let others =
+            kept.iter().chain(&deleted).filter(|other| exclude_each_other(other, &update.name));
         if let Some(other) = others.into_iter().next() {
             return Err(format!(
                 "`{}` cannot exist beside `{other}`; delete that one first, in a push of its own, or choose another name",
@@ -372,7 +435,11 @@ mod tests {
         for bad in ["refs/heads/a/b", "refs/notes/x", "HEAD", "refs/heads/x..y"] {
             assert!(check(&[update(bad, true)]).is_err(), "{bad}");
         }
-        assert!(check(&[update("refs/heads/a", false), update("refs/heads/a/b", true)]).unwrap_err().contains("of its own"));
+        assert!(
+            check(&[update("refs/heads/a", false), update("refs/heads/a/b", true)])
+                .unwrap_err()
+                .contains("of its own")
+        );
         assert!(check(&[update("refs/heads/x", true), update("refs/heads/x/y", true)]).is_err());
         assert!(check(&[]).is_err());
     }

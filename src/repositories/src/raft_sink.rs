@@ -1,4 +1,5 @@
-//! The [`PushSink`] of a server: bundles go to the content store, refs through the state machine. Knows nothing of git.
+//! The [`PushSink`] of a server: bundles go to the content store, refs through the state machine.
+//! Knows nothing of git.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
@@ -45,15 +46,24 @@ impl PushSink for RaftPushSink {
         Box::pin(async move { self.keep(path).await.map_err(SinkError::failed("store a bundle")) })
     }
 
-    fn next_steps<'a>(&'a self, repository: &'a RepositoryName, updates: &'a [RefUpdate]) -> BoxFuture<'a, String> {
+    fn next_steps<'a>(
+        &'a self,
+        repository: &'a RepositoryName,
+        updates: &'a [RefUpdate],
+    ) -> BoxFuture<'a, String> {
         let (view, name) = (self.node.view(), repository.clone());
-        let builds = updates.iter().any(|update| update.new.is_some() && update.name.starts_with("refs/heads/"));
+        let builds = updates
+            .iter()
+            .any(|update| update.new.is_some() && update.name.starts_with("refs/heads/"));
         Box::pin(async move {
             if !builds {
                 return String::new();
             }
-            // Only a word for the pusher: where it cannot be read, the push is accepted all the same.
-            tokio::task::spawn_blocking(move || next_steps(&view, &name)).await.unwrap_or_else(|_| UNREADABLE.to_owned())
+            // Only a word for the pusher: where it cannot be read, the push is accepted all the
+            // same.
+            tokio::task::spawn_blocking(move || next_steps(&view, &name))
+                .await
+                .unwrap_or_else(|_| UNREADABLE.to_owned())
         })
     }
 
@@ -61,21 +71,36 @@ impl PushSink for RaftPushSink {
         Box::pin(async move { self.accept(request).await })
     }
 
-    fn revision<'a>(&'a self, repository: &'a RepositoryName) -> BoxFuture<'a, Result<Option<u64>, SinkError>> {
+    fn revision<'a>(
+        &'a self,
+        repository: &'a RepositoryName,
+    ) -> BoxFuture<'a, Result<Option<u64>, SinkError>> {
         Box::pin(async move { self.read(repository, revision).await })
     }
 
-    fn state<'a>(&'a self, repository: &'a RepositoryName) -> BoxFuture<'a, Result<Option<RepositoryState>, SinkError>> {
+    fn state<'a>(
+        &'a self,
+        repository: &'a RepositoryName,
+    ) -> BoxFuture<'a, Result<Option<RepositoryState>, SinkError>> {
         Box::pin(async move { self.read(repository, state).await })
     }
 
-    fn bundles<'a>(&'a self, repository: &'a RepositoryName) -> BoxFuture<'a, Result<Vec<Bundle>, SinkError>> {
+    fn bundles<'a>(
+        &'a self,
+        repository: &'a RepositoryName,
+    ) -> BoxFuture<'a, Result<Vec<Bundle>, SinkError>> {
         Box::pin(async move { self.read(repository, bundles).await })
     }
 
-    fn bundle<'a>(&'a self, bundle: &'a Bundle, destination: &'a Path) -> BoxFuture<'a, Result<(), SinkError>> {
+    fn bundle<'a>(
+        &'a self,
+        bundle: &'a Bundle,
+        destination: &'a Path,
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
-            fetch(&*self.content, bundle.digest, bundle.size, destination).await.map_err(SinkError::failed("fetch a bundle"))
+            fetch(&*self.content, bundle.digest, bundle.size, destination)
+                .await
+                .map_err(SinkError::failed("fetch a bundle"))
         })
     }
 
@@ -87,8 +112,13 @@ impl PushSink for RaftPushSink {
     ) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
             let bundle = self.store(path).await?;
-            let action = RepositoryAction::MergeBundles { repository: repository.clone(), replaced, bundle };
-            match self.proposer.propose(Proposal::new(action, Principal::system("repositories"))).await {
+            let action =
+                RepositoryAction::MergeBundles { repository: repository.clone(), replaced, bundle };
+            match self
+                .proposer
+                .propose(Proposal::new(action, Principal::system("repositories")))
+                .await
+            {
                 Ok(_) => Ok(()),
                 Err(ProposeError::Rejected(rejection)) => Err(SinkError::Refused(rejection)),
                 Err(error) => Err(SinkError::Undecided(error)),
@@ -107,15 +137,21 @@ impl RaftPushSink {
         let view = self.node.linearizable_view().await.map_err(SinkError::Undecided)?;
         let name = repository.clone();
         let read = tokio::task::spawn_blocking(move || read(&view, &name)).await;
-        read.map_err(SinkError::failed("read a repository"))?.map_err(SinkError::failed("read a repository"))
+        read.map_err(SinkError::failed("read a repository"))?
+            .map_err(SinkError::failed("read a repository"))
     }
 
     async fn accept(&self, request: PushRequest) -> Result<(), SinkError> {
-        let (repository, updates, bundle) = (request.repository.clone(), request.updates.clone(), request.bundle);
+        let (repository, updates, bundle) =
+            (request.repository.clone(), request.updates.clone(), request.bundle);
         let action = RepositoryAction::Push { repository, updates, bundle };
         match self.proposer.propose(Proposal::new(action, request.pusher.clone())).await {
             Ok(_) => Ok(()),
-            Err(ProposeError::Rejected(Rejection::RefMoved { .. })) if self.is_done(&request).await? => Ok(()),
+            Err(ProposeError::Rejected(Rejection::RefMoved { .. }))
+                if self.is_done(&request).await? =>
+            {
+                Ok(())
+            }
             Err(ProposeError::Rejected(rejection)) => Err(SinkError::Refused(rejection)),
             Err(error) => Err(SinkError::Undecided(error)),
         }
@@ -129,13 +165,20 @@ impl RaftPushSink {
 
     async fn keep(&self, path: &Path) -> Result<(Digest, ByteSize), StoreError> {
         let file = File::open(path).await.map_err(StoreError::Incoming)?;
-        let stored = self.content.put(ReaderStream::with_capacity(file, 256 << 10).boxed(), None).await?;
+        let stored =
+            self.content.put(ReaderStream::with_capacity(file, 256 << 10).boxed(), None).await?;
         Ok((stored.digest, ByteSize(stored.size)))
     }
 }
 
-/// Writes the object `digest` to a new file, and no more than `size`: who can write to a bucket must not fill a server's disk.
-async fn fetch(store: &dyn ContentStore, digest: Digest, size: ByteSize, destination: &Path) -> Result<(), StoreError> {
+/// Writes the object `digest` to a new file, and no more than `size`: who can write to a bucket
+/// must not fill a server's disk.
+async fn fetch(
+    store: &dyn ContentStore,
+    digest: Digest,
+    size: ByteSize,
+    destination: &Path,
+) -> Result<(), StoreError> {
     let stored = store.stat(digest).await?.ok_or(StoreError::NotFound(digest))?;
     let mut content = store.get_range(digest, 0..stored.size.min(size.0)).await?;
     let mut file = File::create_new(destination).await.map_err(StoreError::Incoming)?;
@@ -172,12 +215,22 @@ fn next_steps(tables: &impl ReadTables, repository: &RepositoryName) -> String {
         return UNREADABLE.to_owned();
     }
     match names.as_slice() {
-        [] => format!("no pipeline builds this repository yet; create one with `swell pipeline create NAME --repo {repository}`"),
-        [one] => format!("pipeline {one} considers this push; follow it with `swell status --watch`"),
-        several if several.len() > NAMED_MAX => {
-            format!("{} pipelines consider this push; follow them with `swell status --watch`", several.len())
+        [] => format!(
+            "no pipeline builds this repository yet; create one with `swell pipeline create NAME --repo {repository}`"
+        ),
+        [one] => {
+            format!("pipeline {one} considers this push; follow it with `swell status --watch`")
         }
-        several => format!("pipelines {} consider this push; follow them with `swell status --watch`", several.join(", ")),
+        several if several.len() > NAMED_MAX => {
+            format!(
+                "{} pipelines consider this push; follow them with `swell status --watch`",
+                several.len()
+            )
+        }
+        several => format!(
+            "pipelines {} consider this push; follow them with `swell status --watch`",
+            several.join(", ")
+        ),
     }
 }
 
@@ -185,11 +238,17 @@ fn revision(tables: &impl ReadTables, name: &RepositoryName) -> Result<Option<u6
     Ok(tables.get::<Repository>(&key(name.as_str()))?.map(|repository| repository.revision))
 }
 
-/// All of its refs: one that is overlooked would be deleted from the cache, and with it what builds read.
-fn state(tables: &impl ReadTables, name: &RepositoryName) -> Result<Option<RepositoryState>, TablesError> {
+/// All of its refs: one that is overlooked would be deleted from the cache, and with it what builds
+/// read.
+fn state(
+    tables: &impl ReadTables,
+    name: &RepositoryName,
+) -> Result<Option<RepositoryState>, TablesError> {
     let Some(repository) = tables.get::<Repository>(&key(name.as_str()))? else { return Ok(None) };
     let mut refs = BTreeMap::new();
-    tables.for_each(Scan::prefix(key(name.as_str())), |kept: Ref| drop(refs.insert(kept.name, kept.commit)))?;
+    tables.for_each(Scan::prefix(key(name.as_str())), |kept: Ref| {
+        drop(refs.insert(kept.name, kept.commit))
+    })?;
     let Repository { default_branch, revision, created_at, next_bundle, .. } = repository;
     Ok(Some(RepositoryState { refs, default_branch, revision, created_at, next_bundle }))
 }
@@ -216,18 +275,29 @@ mod tests {
 
     impl ReadTables for Unreadable {
         fn get<R: Record>(&self, _: &Key) -> Result<Option<R>, TablesError> {
-            Err(TablesError::Failed { tried: "read", table: R::TABLE, cause: "a bad sector".into() })
+            Err(TablesError::Failed {
+                tried: "read",
+                table: R::TABLE,
+                cause: "a bad sector".into(),
+            })
         }
 
         fn read_first<R: Record>(&self, _: &Scan, _: usize) -> Result<Vec<R>, TablesError> {
-            Err(TablesError::Failed { tried: "read", table: R::TABLE, cause: "a bad sector".into() })
+            Err(TablesError::Failed {
+                tried: "read",
+                table: R::TABLE,
+                cause: "a bad sector".into(),
+            })
         }
     }
 
     #[test]
     fn repository_whose_pipelines_cannot_be_read_does_not_pass_for_one_without_any() {
         let repository = "shop".parse().unwrap();
-        assert!(next_steps(&MemoryTables::new(), &repository).contains("no pipeline builds this repository"));
+        assert!(
+            next_steps(&MemoryTables::new(), &repository)
+                .contains("no pipeline builds this repository")
+        );
         assert_eq!(next_steps(&Unreadable, &repository), UNREADABLE);
     }
 
@@ -251,14 +321,30 @@ mod tests {
             let name = format!("refs/tags/v{number:06}");
             let commit = "4b825dc642cb6eb9a060e54bf8d69288fbee4904".parse().unwrap();
             let moved_by = Principal::new(Role::Developer, "ada");
-            tables.put(&Ref { repository: repository.clone(), name, commit, moved_at: created_at, moved_by }).unwrap();
+            tables
+                .put(&Ref {
+                    repository: repository.clone(),
+                    name,
+                    commit,
+                    moved_at: created_at,
+                    moved_by,
+                })
+                .unwrap();
         }
         for number in [2, 0, 1] {
             let digest = Digest([number; 32]);
-            tables.put(&Bundle { repository: repository.clone(), number: number.into(), digest, size: ByteSize(1) }).unwrap();
+            tables
+                .put(&Bundle {
+                    repository: repository.clone(),
+                    number: number.into(),
+                    digest,
+                    size: ByteSize(1),
+                })
+                .unwrap();
         }
         assert_eq!(state(&tables, &repository).unwrap().unwrap().refs.len(), count);
-        let numbers: Vec<u64> = bundles(&tables, &repository).unwrap().iter().map(|bundle| bundle.number).collect();
+        let numbers: Vec<u64> =
+            bundles(&tables, &repository).unwrap().iter().map(|bundle| bundle.number).collect();
         assert_eq!(numbers, [0, 1, 2], "in their order");
     }
 
@@ -268,8 +354,15 @@ mod tests {
         let store = Embedded::open(folder.path(), EmbeddedOptions::default()).await.unwrap();
         let digest = store.put(stream_of("bundle"), None).await.unwrap().digest;
         let (hex, destination) = (digest.hex(), folder.path().join("fetched"));
-        std::fs::write(folder.path().join("objects").join(&hex[..2]).join(&hex[2..]), vec![0; 1 << 20]).unwrap();
-        assert!(matches!(fetch(&store, digest, ByteSize(6), &destination).await, Err(StoreError::Mismatch { .. })));
+        std::fs::write(
+            folder.path().join("objects").join(&hex[..2]).join(&hex[2..]),
+            vec![0; 1 << 20],
+        )
+        .unwrap();
+        assert!(matches!(
+            fetch(&store, digest, ByteSize(6), &destination).await,
+            Err(StoreError::Mismatch { .. })
+        ));
         assert_eq!(destination.metadata().unwrap().len(), 6);
     }
 }

@@ -1,4 +1,5 @@
-//! Removes this server's caches of repositories that are gone, also of those that went while it was away. Knows nothing of git.
+//! Removes this server's caches of repositories that are gone, also of those that went while it was
+//! away. Knows nothing of git.
 
 use std::{
     convert::Infallible,
@@ -15,12 +16,15 @@ use swell_raft::Node;
 
 /// Least and longest pause between two looks.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
-/// A pause is so many times as long as the look before it, so that many repositories cost no larger share of the time.
+/// A pause is so many times as long as the look before it, so that many repositories cost no larger
+/// share of the time.
 const PAUSE_FACTOR: u32 = 200;
 
 /// Compares the caches with this server's state, until it is dropped.
 pub async fn remove_stale_caches(repositories: HostedRepositories, node: Node) -> Infallible {
-    let created_at = |name: &RepositoryName| Some(node.view().get::<Repository>(&key(name.as_str())).ok()??.created_at);
+    let created_at = |name: &RepositoryName| {
+        Some(node.view().get::<Repository>(&key(name.as_str())).ok()??.created_at)
+    };
     loop {
         let began = Instant::now();
         if let Err(error) = repositories.remove_stale(created_at).await {

@@ -1,4 +1,5 @@
-//! Mirrors and hosted repositories with the real git on both sides, over a loopback server that does what `http` will do.
+//! Mirrors and hosted repositories with the real git on both sides, over a loopback server that
+//! does what `http` will do.
 
 #![allow(clippy::unwrap_used)]
 
@@ -76,7 +77,11 @@ impl PushSink for Cluster {
         })
     }
 
-    fn next_steps<'a>(&'a self, _: &'a RepositoryName, _: &'a [RefUpdate]) -> BoxFuture<'a, String> {
+    fn next_steps<'a>(
+        &'a self,
+        _: &'a RepositoryName,
+        _: &'a [RefUpdate],
+    ) -> BoxFuture<'a, String> {
         Box::pin(async { "build b1 is queued".to_owned() })
     }
 
@@ -94,7 +99,10 @@ impl PushSink for Cluster {
             let state = repositories.get_mut(request.repository.as_str()).unwrap();
             for update in &request.updates {
                 if state.refs.get(&update.name) != update.old.as_ref() {
-                    return Err(SinkError::failed("move a ref")(format!("{} has moved: fetch first", update.name)));
+                    return Err(SinkError::failed("move a ref")(format!(
+                        "{} has moved: fetch first",
+                        update.name
+                    )));
                 }
             }
             if let Some((digest, size)) = request.bundle {
@@ -115,17 +123,35 @@ impl PushSink for Cluster {
         })
     }
 
-    fn revision<'a>(&'a self, repository: &'a RepositoryName) -> BoxFuture<'a, Result<Option<u64>, SinkError>> {
+    fn revision<'a>(
+        &'a self,
+        repository: &'a RepositoryName,
+    ) -> BoxFuture<'a, Result<Option<u64>, SinkError>> {
         self.revisions_read.fetch_add(1, Ordering::Relaxed);
-        Box::pin(async move { Ok(self.repositories.lock().unwrap().get(repository.as_str()).map(|state| state.revision)) })
+        Box::pin(async move {
+            Ok(self
+                .repositories
+                .lock()
+                .unwrap()
+                .get(repository.as_str())
+                .map(|state| state.revision))
+        })
     }
 
-    fn state<'a>(&'a self, repository: &'a RepositoryName) -> BoxFuture<'a, Result<Option<RepositoryState>, SinkError>> {
+    fn state<'a>(
+        &'a self,
+        repository: &'a RepositoryName,
+    ) -> BoxFuture<'a, Result<Option<RepositoryState>, SinkError>> {
         self.refs_read.fetch_add(1, Ordering::Relaxed);
-        Box::pin(async move { Ok(self.repositories.lock().unwrap().get(repository.as_str()).cloned()) })
+        Box::pin(
+            async move { Ok(self.repositories.lock().unwrap().get(repository.as_str()).cloned()) },
+        )
     }
 
-    fn bundles<'a>(&'a self, _: &'a RepositoryName) -> BoxFuture<'a, Result<Vec<Bundle>, SinkError>> {
+    fn bundles<'a>(
+        &'a self,
+        _: &'a RepositoryName,
+    ) -> BoxFuture<'a, Result<Vec<Bundle>, SinkError>> {
         Box::pin(async move { Ok(self.order.lock().unwrap().clone()) })
     }
 
@@ -138,7 +164,9 @@ impl PushSink for Cluster {
             self.fetched.lock().unwrap().push(*bundle);
             let bytes = self.bundles.lock().unwrap().get(bundle).cloned();
             let bytes = bytes.ok_or("it is lost").map_err(SinkError::failed("read a bundle"))?;
-            tokio::fs::write(destination, bytes).await.map_err(SinkError::failed("write a bundle"))?;
+            tokio::fs::write(destination, bytes)
+                .await
+                .map_err(SinkError::failed("write a bundle"))?;
             let hold = self.hold_bundle.lock().unwrap().take();
             if let Some(hold) = hold {
                 hold.waits.notify_one();
@@ -159,7 +187,12 @@ impl PushSink for Cluster {
             let (digest, size) = (Digest::of(&bytes), ByteSize(bytes.len() as u64));
             let mut order = self.order.lock().unwrap();
             order.retain(|bundle| !(replaced.first..=replaced.last).contains(&bundle.number));
-            order.push(Bundle { repository: repository.clone(), number: replaced.last, digest, size });
+            order.push(Bundle {
+                repository: repository.clone(),
+                number: replaced.last,
+                digest,
+                size,
+            });
             order.sort_by_key(|bundle| bundle.number);
             let mut bundles = self.bundles.lock().unwrap();
             bundles.insert(digest, bytes);
@@ -191,15 +224,20 @@ impl World {
 
     async fn with(change: impl FnOnce(&mut HostedRepositories)) -> Self {
         let cluster = Arc::new(Cluster::default());
-        let shop = RepositoryState { default_branch: "main".to_owned(), ..RepositoryState::default() };
+        let shop =
+            RepositoryState { default_branch: "main".to_owned(), ..RepositoryState::default() };
         cluster.repositories.lock().unwrap().insert("shop".to_owned(), shop);
         Self::of(cluster, change).await
     }
 
     async fn of(cluster: Arc<Cluster>, change: impl FnOnce(&mut HostedRepositories)) -> Self {
         let folder = TempDir::new().unwrap();
-        let mut hosted =
-            HostedRepositories::open(folder.path().join("hosted"), Arc::clone(&cluster) as Arc<dyn PushSink>).await.unwrap();
+        let mut hosted = HostedRepositories::open(
+            folder.path().join("hosted"),
+            Arc::clone(&cluster) as Arc<dyn PushSink>,
+        )
+        .await
+        .unwrap();
         change(&mut hosted);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -254,7 +292,10 @@ fn ada() -> Principal {
     Principal::new(Role::Developer, "ada")
 }
 
-async fn answer(hosted: HostedRepositories, request: Request<Incoming>) -> Result<Response<GitBody>, Infallible> {
+async fn answer(
+    hosted: HostedRepositories,
+    request: Request<Incoming>,
+) -> Result<Response<GitBody>, Infallible> {
     let path = request.uri().path().to_owned();
     let (access, rest) = match path.strip_prefix("/rw/") {
         Some(rest) => (Access::Write { pusher: ada() }, rest),
@@ -290,7 +331,10 @@ async fn git(folder: &Path, args: &[&str]) -> Ended {
         .env("LC_ALL", "C")
         .env("GIT_COMMITTER_DATE", "1700000000 +0000");
     let output = command.kill_on_drop(true).output();
-    let output = tokio::time::timeout(std::time::Duration::from_secs(60), output).await.expect("git hangs").unwrap();
+    let output = tokio::time::timeout(std::time::Duration::from_secs(60), output)
+        .await
+        .expect("git hangs")
+        .unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     Ended { success: output.status.success(), out: text(&output.stdout), err: text(&output.stderr) }
 }
@@ -322,9 +366,11 @@ async fn accepted_push_can_be_cloned() {
     let work = world.work_tree("work").await;
     // Larger than every buffer on the way, and more objects than git unpacks singly.
     for number in 0..150 {
-        std::fs::write(work.join(format!("file-{number}")), format!("{number} ").repeat(5000)).unwrap();
+        std::fs::write(work.join(format!("file-{number}")), format!("{number} ").repeat(5000))
+            .unwrap();
     }
-    let noise: Vec<u8> = (0..3_000_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
+    let noise: Vec<u8> =
+        (0..3_000_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
     std::fs::write(work.join("noise"), noise).unwrap();
     let tip = commit(&work, "more", "text").await;
 
@@ -333,12 +379,22 @@ async fn accepted_push_can_be_cloned() {
     assert!(ended.err.contains("remote: build b1 is queued"), "{}", ended.err);
     assert_eq!(world.refs(), BTreeMap::from([("refs/heads/main".to_owned(), tip.clone())]));
     let push = world.cluster.pushes.lock().unwrap()[0].clone();
-    assert_eq!((push.pusher, push.updates[0].old.clone(), push.updates[0].new.clone()), (ada(), None, Some(tip.clone())));
-    assert_eq!(std::fs::read_dir(world.path("hosted/.incoming")).unwrap().count(), 0, "the bundle's file is removed");
+    assert_eq!(
+        (push.pusher, push.updates[0].old.clone(), push.updates[0].new.clone()),
+        (ada(), None, Some(tip.clone()))
+    );
+    assert_eq!(
+        std::fs::read_dir(world.path("hosted/.incoming")).unwrap().count(),
+        0,
+        "the bundle's file is removed"
+    );
 
     ok(world.folder.path(), &["clone", "-q", &world.url("shop"), "copy"]).await;
     assert_eq!(ok(&world.path("copy"), &["rev-parse", "HEAD"]).await, tip.as_str());
-    assert_eq!(std::fs::read(world.path("copy/noise")).unwrap(), std::fs::read(work.join("noise")).unwrap());
+    assert_eq!(
+        std::fs::read(world.path("copy/noise")).unwrap(),
+        std::fs::read(work.join("noise")).unwrap()
+    );
     // Nothing new is nothing to agree on.
     ok(&work, &["push", "swell", "main"]).await;
     assert_eq!(world.cluster.pushes.lock().unwrap().len(), 1);
@@ -351,7 +407,10 @@ async fn refused_push_says_why_and_changes_nothing() {
     ok(&work, &["push", "-q", "swell", "main"]).await;
     let before = world.refs();
     commit(&work, "second", "x").await;
-    let (what, why) = ("production is frozen until Monday".to_owned(), "holidays\nask grace@x to lift it".to_owned());
+    let (what, why) = (
+        "production is frozen until Monday".to_owned(),
+        "holidays\nask grace@x to lift it".to_owned(),
+    );
     *world.cluster.refuse.lock().unwrap() = Some(Rejection::Invalid { what, why });
     let error = fails(&work, &["push", "swell", "main"]).await;
     assert!(error.contains("remote: production is frozen until Monday"), "{error}");
@@ -362,11 +421,15 @@ async fn refused_push_says_why_and_changes_nothing() {
 
     *world.cluster.refuse.lock().unwrap() = None;
     ok(&work, &["push", "-q", "swell", "main"]).await;
-    for (name, why) in [("refs/notes/x", "is not kept here"), ("refs/heads/main/sub", "cannot exist beside")] {
+    for (name, why) in
+        [("refs/notes/x", "is not kept here"), ("refs/heads/main/sub", "cannot exist beside")]
+    {
         let error = fails(&work, &["push", "swell", &format!("HEAD:{name}")]).await;
         assert!(error.contains(why), "{error}");
     }
-    let error = fails(&work, &["push", &format!("http://{}/ro/shop", world.address), "HEAD:refs/heads/x"]).await;
+    let error =
+        fails(&work, &["push", &format!("http://{}/ro/shop", world.address), "HEAD:refs/heads/x"])
+            .await;
     assert!(error.contains("403") && error.contains("not push"), "{error}");
     let error = fails(&work, &["push", &world.url("unknown"), "main"]).await;
     assert!(error.contains("not found"), "{error}");
@@ -383,10 +446,15 @@ async fn lost_or_broken_cache_is_rebuilt_from_bundles() {
     world.lose_cache();
     // The next push builds on objects that are only in bundles, and on another branch.
     ok(&work, &["switch", "-q", "-c", "topic"]).await;
-    commit(&work, "second", &("x".to_owned() + &"long enough to be worth a delta ".repeat(400))).await;
+    commit(&work, "second", &("x".to_owned() + &"long enough to be worth a delta ".repeat(400)))
+        .await;
     ok(&work, &["push", "-q", "swell", "topic"]).await;
     ok(&work, &["push", "-q", "swell", "topic:same-again"]).await;
-    assert_eq!(world.cluster.bundles.lock().unwrap().len(), 3, "a ref to what is there brings no bundle");
+    assert_eq!(
+        world.cluster.bundles.lock().unwrap().len(),
+        3,
+        "a ref to what is there brings no bundle"
+    );
 
     world.lose_cache();
     ok(world.folder.path(), &["clone", "-q", &world.url("shop"), "copy"]).await;
@@ -423,7 +491,8 @@ async fn interrupted_rebuild_goes_on_after_the_last_bundle() {
         ok(&work, &["push", "-q", "swell", "main"]).await;
     }
     world.lose_cache();
-    let bundles: Vec<Digest> = world.cluster.order.lock().unwrap().iter().map(|bundle| bundle.digest).collect();
+    let bundles: Vec<Digest> =
+        world.cluster.order.lock().unwrap().iter().map(|bundle| bundle.digest).collect();
     let lost = world.cluster.bundles.lock().unwrap().remove(&bundles[1]).unwrap();
     fails(&work, &["ls-remote", "swell"]).await;
     world.cluster.bundles.lock().unwrap().insert(bundles[1], lost);
@@ -497,7 +566,9 @@ async fn concurrent_pushes_have_exactly_one_winner() {
         tips.push(commit(&world.path(&name), "mine", &name).await);
     }
     let paths: Vec<PathBuf> = (0..4).map(|number| world.path(&format!("copy-{number}"))).collect();
-    let ended = futures::future::join_all(paths.iter().map(|path| git(path, &["push", "swell", "main"]))).await;
+    let ended =
+        futures::future::join_all(paths.iter().map(|path| git(path, &["push", "swell", "main"])))
+            .await;
     let winners: Vec<usize> = (0..4).filter(|&number| ended[number].success).collect();
     assert_eq!(winners.len(), 1, "{:?}", ended.iter().map(|e| &e.err).collect::<Vec<_>>());
     assert_eq!(world.refs()["refs/heads/main"], tips[winners[0]]);
@@ -518,30 +589,58 @@ async fn mirror_lists_refs_and_checks_out() {
     let url = world.url("shop");
     let listing = mirrors.ls_remote(&url).await.unwrap();
     assert_eq!(listing.head.as_deref(), Some("refs/heads/main"));
-    assert_eq!(listing.refs, [("refs/heads/main".to_owned(), second.clone()), ("refs/tags/v1".to_owned(), first.clone())]);
+    assert_eq!(
+        listing.refs,
+        [
+            ("refs/heads/main".to_owned(), second.clone()),
+            ("refs/tags/v1".to_owned(), first.clone())
+        ]
+    );
 
     let mirror = mirrors.of(&url, Some("unused".to_owned())).await.unwrap();
     mirror.fetch().await.unwrap();
     let hosted = world.hosted.commit_files(&"shop".parse().unwrap()).await.unwrap();
     assert_eq!(hosted.changed_paths(Some(&first), &second).await.unwrap(), ["libs/ü b"]);
-    assert_eq!(hosted.changed_paths(None, &first).await.unwrap(), ["readme", "services/shop/swell.toml"]);
-    assert_eq!(mirror.file_at(&second, "services/shop/swell.toml", 100).await.unwrap(), b"[build]\n");
-    assert!(matches!(mirror.file_at(&second, "services/shop/swell.toml", 3).await, Err(GitError::TooLarge { .. })));
-    assert!(matches!(mirror.file_at(&second, "services", 100).await, Err(GitError::PathNotFound { .. })));
+    assert_eq!(
+        hosted.changed_paths(None, &first).await.unwrap(),
+        ["readme", "services/shop/swell.toml"]
+    );
+    assert_eq!(
+        mirror.file_at(&second, "services/shop/swell.toml", 100).await.unwrap(),
+        b"[build]\n"
+    );
+    assert!(matches!(
+        mirror.file_at(&second, "services/shop/swell.toml", 3).await,
+        Err(GitError::TooLarge { .. })
+    ));
+    assert!(matches!(
+        mirror.file_at(&second, "services", 100).await,
+        Err(GitError::PathNotFound { .. })
+    ));
     assert!(matches!(mirror.file_at(&second, "../x", 100).await, Err(GitError::Invalid { .. })));
 
     // More than one command is given, in a folder, missing, and one that is too large.
-    let missing: Vec<String> = (0..1000).map(|number| format!("services/{number}/swell.toml")).collect();
+    let missing: Vec<String> =
+        (0..1000).map(|number| format!("services/{number}/swell.toml")).collect();
     let names = ["services/shop/swell.toml", "libs/ü b", "services", "readme"].into_iter();
     let paths: Vec<&str> = missing.iter().map(String::as_str).chain(names).collect();
     let mut files = BTreeMap::new();
-    let each = |path: &str, content: Option<&[u8]>| drop(files.insert(path.to_owned(), content.map(<[u8]>::to_vec)));
+    let each = |path: &str, content: Option<&[u8]>| {
+        drop(files.insert(path.to_owned(), content.map(<[u8]>::to_vec)))
+    };
     hosted.files_at(&second, &paths, 7, each).await.unwrap();
-    let expected = [("libs/ü b", Some(b"x".to_vec())), ("readme", Some(b"of work".to_vec())), ("services/shop/swell.toml", None)];
+    let expected = [
+        ("libs/ü b", Some(b"x".to_vec())),
+        ("readme", Some(b"of work".to_vec())),
+        ("services/shop/swell.toml", None),
+    ];
     assert_eq!(files, expected.map(|(path, content)| (path.to_owned(), content)).into());
 
     let dest = world.path("checkout");
-    assert_eq!(mirror.checkout(&first, &dest).await.unwrap(), Checkout { commit: first.clone(), committed_at_s: 1_700_000_000 });
+    assert_eq!(
+        mirror.checkout(&first, &dest).await.unwrap(),
+        Checkout { commit: first.clone(), committed_at_s: 1_700_000_000 }
+    );
     assert!(mirror.checkout(&first, &dest).await.is_err(), "only into an empty folder");
     std::fs::remove_dir_all(world.path("mirrors")).unwrap();
     assert_eq!(ok(&dest, &["status", "--porcelain", "--ignored"]).await, "");
@@ -552,8 +651,13 @@ async fn mirror_lists_refs_and_checks_out() {
 /// The refs of the one mirror in `folder`.
 async fn mirrored(folder: &Path) -> Vec<String> {
     let mut paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    let git_dir = paths.find(|path| path.extension().is_some_and(|extension| extension == "git")).unwrap();
-    ok(&git_dir, &["for-each-ref", "--format=%(refname)"]).await.lines().map(str::to_owned).collect()
+    let git_dir =
+        paths.find(|path| path.extension().is_some_and(|extension| extension == "git")).unwrap();
+    ok(&git_dir, &["for-each-ref", "--format=%(refname)"])
+        .await
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -577,22 +681,34 @@ async fn mirrored_commit_outlives_its_branch() {
     let other = world.mirrors("two").await.of(&world.url("shop"), None).await.unwrap();
     other.fetch_commit(&topic).await.unwrap();
     other.checkout(&topic, &world.path("checkout-2")).await.unwrap();
-    assert_eq!(mirrored(&world.path("two")).await, ["refs/heads/main"], "every later fetch would read a ref of its own");
+    assert_eq!(
+        mirrored(&world.path("two")).await,
+        ["refs/heads/main"],
+        "every later fetch would read a ref of its own"
+    );
     let unknown: CommitId = "1234567890123456789012345678901234567890".parse().unwrap();
     let error = other.fetch_commit(&unknown).await.unwrap_err();
     assert!(matches!(error, GitError::RefNotFound { .. }) && !error.retryable(), "{error}");
     assert!(error.to_string().contains("deleted"), "{error}");
-    assert!(matches!(other.checkout(&unknown, &world.path("checkout-3")).await, Err(GitError::RefNotFound { .. })));
+    assert!(matches!(
+        other.checkout(&unknown, &world.path("checkout-3")).await,
+        Err(GitError::RefNotFound { .. })
+    ));
 }
 
-/// Empties the loose objects whose names begin with `object`, as a power cut leaves those that were not synced. Returns how many.
+/// Empties the loose objects whose names begin with `object`, as a power cut leaves those that were
+/// not synced. Returns how many.
 fn empty_loose_objects(git_dir: &Path, object: &str) -> usize {
     use std::os::unix::fs::PermissionsExt as _;
-    let below = |folder: &Path| std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let below =
+        |folder: &Path| std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let mut emptied = 0;
-    for folder in below(&git_dir.join("objects")).filter(|folder| folder.file_name().unwrap().len() == 2) {
+    for folder in
+        below(&git_dir.join("objects")).filter(|folder| folder.file_name().unwrap().len() == 2)
+    {
         for path in below(&folder) {
-            let name = [&folder, &path].map(|path| path.file_name().unwrap().to_str().unwrap()).concat();
+            let name =
+                [&folder, &path].map(|path| path.file_name().unwrap().to_str().unwrap()).concat();
             if name.starts_with(object) {
                 std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
                 std::fs::write(&path, "").unwrap();
@@ -612,24 +728,36 @@ async fn mirror_that_a_power_cut_damaged_is_fetched_anew() {
     let folder = world.path("mirrors");
     let mirror = world.mirrors("mirrors").await.of(&world.url("shop"), None).await.unwrap();
     let mut paths = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
-    let git_dir = paths.find(|path| path.extension().is_some_and(|extension| extension == "git")).unwrap();
+    let git_dir =
+        paths.find(|path| path.extension().is_some_and(|extension| extension == "git")).unwrap();
     mirror.fetch().await.unwrap();
     // With each kind of object another command fails.
     for lost in ["HEAD", "HEAD:folder", "HEAD:folder/file", ""] {
-        let object = if lost.is_empty() { String::new() } else { ok(&work, &["rev-parse", lost]).await };
+        let object =
+            if lost.is_empty() { String::new() } else { ok(&work, &["rev-parse", lost]).await };
         for is_checkout in [true, false] {
             unpack(&git_dir).await;
             assert!(empty_loose_objects(&git_dir, &object) > 0, "{lost}");
             mirror.fetch_commit(&new).await.unwrap_or_else(|error| panic!("{lost}: {error}"));
             let content = if is_checkout {
                 let dest = tempfile::tempdir().unwrap();
-                mirror.checkout(&new, dest.path()).await.unwrap_or_else(|error| panic!("{lost}: {error}"));
+                mirror
+                    .checkout(&new, dest.path())
+                    .await
+                    .unwrap_or_else(|error| panic!("{lost}: {error}"));
                 std::fs::read(dest.path().join("folder/file")).unwrap()
             } else {
-                mirror.file_at(&new, "folder/file", 100).await.unwrap_or_else(|error| panic!("{lost}: {error}"))
+                mirror
+                    .file_at(&new, "folder/file", 100)
+                    .await
+                    .unwrap_or_else(|error| panic!("{lost}: {error}"))
             };
             assert_eq!(content, b"content", "{lost}");
-            assert_eq!(empty_loose_objects(&git_dir, ""), 0, "what was fetched anew stays in a pack");
+            assert_eq!(
+                empty_loose_objects(&git_dir, ""),
+                0,
+                "what was fetched anew stays in a pack"
+            );
         }
     }
 }
@@ -641,8 +769,16 @@ async fn unpack(git_dir: &Path) {
         let moved = git_dir.join(path.file_name().unwrap());
         std::fs::rename(&path, &moved).unwrap();
         if moved.extension().is_some_and(|extension| extension == "pack") {
-            let script = format!("git --git-dir . unpack-objects -q < '{}' && chown -R --reference=. objects", moved.display());
-            let status = Command::new("sh").args(["-c", &script]).current_dir(git_dir).status().await.unwrap();
+            let script = format!(
+                "git --git-dir . unpack-objects -q < '{}' && chown -R --reference=. objects",
+                moved.display()
+            );
+            let status = Command::new("sh")
+                .args(["-c", &script])
+                .current_dir(git_dir)
+                .status()
+                .await
+                .unwrap();
             assert!(status.success());
         }
     }
@@ -659,7 +795,9 @@ async fn unreachable_repositories_get_distinct_errors() {
     std::fs::create_dir(world.path("nowhere")).unwrap();
     let local_roots = vec![world.path("nowhere").display().to_string()];
     let http_roots = vec![world.url(""), format!("http://{closed}")];
-    let mirrors = mirrors.with_settings(&GitSettings { local_roots, http_roots, ..GitSettings::default() }).unwrap();
+    let mirrors = mirrors
+        .with_settings(&GitSettings { local_roots, http_roots, ..GitSettings::default() })
+        .unwrap();
     for (url, expected) in [
         (world.path("nowhere").to_str().unwrap().to_owned(), "no repository at"),
         (format!("file://{}", world.path("nowhere").display()), "no repository at"),

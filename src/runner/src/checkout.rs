@@ -1,4 +1,5 @@
-//! The first phase: a clean checkout of exactly the commit, and reading its pipeline file. Must not know what is run in it.
+//! The first phase: a clean checkout of exactly the commit, and reading its pipeline file. Must not
+//! know what is run in it.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,9 @@ use super::{
 };
 use swell_git::Mirrors;
 use swell_model::{
-    build::{AttemptEnd, BuildFailure, LossReason, Phase, PhaseRecord, Resources, caps::BuildLimits},
+    build::{
+        AttemptEnd, BuildFailure, LossReason, Phase, PhaseRecord, Resources, caps::BuildLimits,
+    },
     pipeline_file::{FILE_BYTES_MAX, PipelineFile, render_all},
     units::Millis,
 };
@@ -34,25 +37,38 @@ impl Run {
         let started = Instant::now();
         let build = &self.job.build;
         if let Some(why) = self.inner.unisolated.as_ref().filter(|_| build.is_of_fork()) {
-            let reason = format!("this runner has no containers ({why}), so it builds no pull requests of forks");
-            return Err(failed(reason, "run it as root; as it is, a stranger could do whatever the runner can"));
+            let reason = format!(
+                "this runner has no containers ({why}), so it builds no pull requests of forks"
+            );
+            return Err(failed(
+                reason,
+                "run it as root; as it is, a stranger could do whatever the runner can",
+            ));
         }
         let line = format!("checking out {} of {}", build.commit.short(), build.git_ref);
-        self.line(Phase::Checkout, if is_repeated { "the runner restarted, so the checkout begins anew" } else { &line })?;
+        self.line(
+            Phase::Checkout,
+            if is_repeated { "the runner restarted, so the checkout begins anew" } else { &line },
+        )?;
         swell_system::crash::point("attempt::before_checkout");
         let source = self.job.source.clone();
         let mirrors = self.unless_stopped(self.mirrors()).await??;
         // Most files ask for no size, so the disk is made before the file is read.
         let default_size = self.inner.options.caps.default_disk();
-        let (fetched, default_disk) =
-            tokio::join!(self.unless_stopped(self.fetch(&mirrors, source)), self.make_disk(default_size));
+        let (fetched, default_disk) = tokio::join!(
+            self.unless_stopped(self.fetch(&mirrors, source)),
+            self.make_disk(default_size)
+        );
         let (root, file, text) = fetched??;
         self.prepare_image(&file).await?;
         Box::pin(self.find_earlier_work(&root.mirror, &file, &text)).await?;
         let granted = self.inner.options.caps.grant(&file);
         self.resize_disk(default_disk.ok(), granted.disk).await?;
-        let checkout =
-            self.unless_stopped(self.within(granted, Box::pin(self.lay_out(&mirrors, root, file.build.history)))).await??;
+        let checkout = self
+            .unless_stopped(
+                self.within(granted, Box::pin(self.lay_out(&mirrors, root, file.build.history))),
+            )
+            .await??;
         self.restore_caches(&file).await?;
         let done = CheckedOut { committed_at_s: checkout.committed_at_s, file, text };
         swell_system::crash::point("attempt::checked_out");
@@ -67,24 +83,42 @@ impl Run {
     }
 
     /// Fetches the commit, and returns it with its pipeline file and the text of that.
-    async fn fetch(&self, mirrors: &Mirrors, source: GitSource) -> Result<(Tree, PipelineFile, String), Stop> {
+    async fn fetch(
+        &self,
+        mirrors: &Mirrors,
+        source: GitSource,
+    ) -> Result<(Tree, PipelineFile, String), Stop> {
         let commit = self.job.build.commit.clone();
-        let root =
-            Tree::fetch(mirrors, source, commit.clone(), self.folder.workspace(), self.inner.options.fetch_timeout).await?;
+        let root = Tree::fetch(
+            mirrors,
+            source,
+            commit.clone(),
+            self.folder.workspace(),
+            self.inner.options.fetch_timeout,
+        )
+        .await?;
         let path = self.job.file.as_str();
         // Before the rest is laid out, so that a mistake in it is told at once.
         let bytes = root.mirror.file_at(&commit, path, FILE_BYTES_MAX).await.map_err(stop_for)?;
-        let file = read_file(path, &bytes).map_err(|failure| Stop::End(AttemptEnd::Failed(failure)))?;
+        let file =
+            read_file(path, &bytes).map_err(|failure| Stop::End(AttemptEnd::Failed(failure)))?;
         let granted = self.inner.options.caps.grant(&file);
         // Whoever asks for a build by hand has not read its file.
         if !self.job.build.resources.holds(granted.resources) {
-            return Err(Stop::End(AttemptEnd::Lost(LossReason::NeedsMore(Resources::asked_by(&file.build)))));
+            return Err(Stop::End(AttemptEnd::Lost(LossReason::NeedsMore(Resources::asked_by(
+                &file.build,
+            )))));
         }
         Ok((root, file, String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    /// Waits for `checkout`, and ends it when its time or its disk is used up: git itself goes on to try every other file.
-    async fn within<T>(&self, granted: BuildLimits, checkout: impl Future<Output = Result<T, Stop>>) -> Result<T, Stop> {
+    /// Waits for `checkout`, and ends it when its time or its disk is used up: git itself goes on
+    /// to try every other file.
+    async fn within<T>(
+        &self,
+        granted: BuildLimits,
+        checkout: impl Future<Output = Result<T, Stop>>,
+    ) -> Result<T, Stop> {
         let disk_is_full = async {
             loop {
                 sleep(MEASURE_EVERY).await;
@@ -109,7 +143,9 @@ impl Run {
 
     pub(super) async fn check_space(&self, granted: BuildLimits, said: String) -> Result<(), Stop> {
         let shortage = self.shortage(granted.disk, said).await?;
-        shortage.map_or(Ok(()), |shortage| Err(Stop::End(shortage.end(Phase::Checkout, "the checkout", String::new()))))
+        shortage.map_or(Ok(()), |shortage| {
+            Err(Stop::End(shortage.end(Phase::Checkout, "the checkout", String::new())))
+        })
     }
 }
 
@@ -121,17 +157,28 @@ fn read_file(path: &str, bytes: &[u8]) -> Result<PipelineFile, BuildFailure> {
         hint: hint.to_owned(),
         output: super::phase_outcome::cut(output),
     };
-    let text = std::str::from_utf8(bytes)
-        .map_err(|error| failure(format!("`{path}` is not UTF-8: {error}"), "save it as UTF-8 and push again", String::new()))?;
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        failure(
+            format!("`{path}` is not UTF-8: {error}"),
+            "save it as UTF-8 and push again",
+            String::new(),
+        )
+    })?;
     let with = |problems: &[swell_model::pipeline_file::Diagnostic]| {
-        let first = problems.first().map_or_else(String::new, |problem| format!(": line {}: {}", problem.line, problem.message));
+        let first = problems.first().map_or_else(String::new, |problem| {
+            format!(": line {}: {}", problem.line, problem.message)
+        });
         let hint = "correct it and push again; `swell validate` says the same without a push";
         failure(format!("`{path}` cannot be used{first}"), hint, render_all(problems, path, text))
     };
     let file = PipelineFile::parse(text).map_err(|problems| with(&problems))?;
     if !file.can_be_built() {
         let hint = "add `[package]` with a `run` that puts what is to be deployed under $OUT, and push again";
-        return Err(failure(format!("`{path}` has no [package], so there would be nothing to deploy"), hint, String::new()));
+        return Err(failure(
+            format!("`{path}` has no [package], so there would be nothing to deploy"),
+            hint,
+            String::new(),
+        ));
     }
     Ok(file)
 }
@@ -143,15 +190,24 @@ mod tests {
 
     #[test]
     fn invalid_pipeline_file_fails_with_line_and_hint() {
-        let failure = read_file("ci/swell.toml", b"[build]\nrun = \"make\"\nmemroy = \"1GiB\"\n").unwrap_err();
-        assert!(failure.reason.starts_with("`ci/swell.toml` cannot be used: line 3: unknown key"), "{}", failure.reason);
+        let failure = read_file("ci/swell.toml", b"[build]\nrun = \"make\"\nmemroy = \"1GiB\"\n")
+            .unwrap_err();
         assert!(
-            failure.output.contains("--> ci/swell.toml:3:1") && failure.output.contains("did you mean"),
+            failure.reason.starts_with("`ci/swell.toml` cannot be used: line 3: unknown key"),
+            "{}",
+            failure.reason
+        );
+        assert!(
+            failure.output.contains("--> ci/swell.toml:3:1")
+                && failure.output.contains("did you mean"),
             "{}",
             failure.output
         );
         let nothing = read_file("swell.toml", b"[build]\nrun = \"make\"\n").unwrap_err();
-        assert!(nothing.reason.contains("nothing to deploy") && nothing.hint.contains("[package]"), "{nothing:?}");
+        assert!(
+            nothing.reason.contains("nothing to deploy") && nothing.hint.contains("[package]"),
+            "{nothing:?}"
+        );
         assert!(read_file("swell.toml", b"\xff").unwrap_err().reason.contains("UTF-8"));
         assert!(read_file("swell.toml", b"[package]\nrun = \"true\"\n").is_ok());
     }

@@ -1,5 +1,5 @@
-//! The cluster over the API port: reports, uploads and sources, at the server with which the runner had its last session. Knows nothing
-//! of attempts but their keys.
+//! The cluster over the API port: reports, uploads and sources, at the server with which the runner
+//! had its last session. Knows nothing of attempts but their keys.
 
 use std::{io, time::Duration};
 
@@ -56,17 +56,24 @@ impl ApiClient {
         Ok(Self { relay: GitRelay::start(servers.clone())?, servers })
     }
 
-    /// The way to fetch a pipeline's repository. The password goes to the relay, never to an address that a pipeline names.
+    /// The way to fetch a pipeline's repository. The password goes to the relay, never to an
+    /// address that a pipeline names.
     pub fn git_source(&self, source: &Source) -> GitSource {
         match source {
-            Source::Hosted(name) => {
-                GitSource { url: format!("{}/git/{name}.git", self.relay.url), token: Some(self.relay.password.clone()) }
-            }
+            Source::Hosted(name) => GitSource {
+                url: format!("{}/git/{name}.git", self.relay.url),
+                token: Some(self.relay.password.clone()),
+            },
             Source::Remote(url) => GitSource { url: url.clone(), token: None },
         }
     }
 
-    async fn post(&self, attempt: AttemptKey, path: String, body: Body) -> Result<(), ClusterError> {
+    async fn post(
+        &self,
+        attempt: AttemptKey,
+        path: String,
+        body: Body,
+    ) -> Result<(), ClusterError> {
         self.ask(attempt, path, body).await.map(drop)
     }
 
@@ -80,14 +87,26 @@ impl ApiClient {
             let answer = self.ask(attempt, path.to_owned(), body.into()).await?;
             answer.bytes().await.map_err(|error| ClusterError::Unavailable(chain(&error)))
         };
-        let bytes = timeout(SECRETS_TIMEOUT, asked).await.map_err(|error| ClusterError::Unavailable(error.to_string()))??;
+        let bytes = timeout(SECRETS_TIMEOUT, asked)
+            .await
+            .map_err(|error| ClusterError::Unavailable(error.to_string()))??;
         // Without the parser's message, which may quote a value.
-        rmp_serde::from_slice(&bytes).map_err(|_| ClusterError::Unavailable("the server's answer holds no secrets".to_owned()))
+        rmp_serde::from_slice(&bytes).map_err(|_| {
+            ClusterError::Unavailable("the server's answer holds no secrets".to_owned())
+        })
     }
 
     /// Posts, and returns the answer if it is a success.
-    async fn ask(&self, (build, attempt): AttemptKey, path: String, body: Body) -> Result<reqwest::Response, ClusterError> {
-        let request = self.servers.http().post(format!("{}/v1/attempts/{build}/{attempt}/{path}", self.servers.present()));
+    async fn ask(
+        &self,
+        (build, attempt): AttemptKey,
+        path: String,
+        body: Body,
+    ) -> Result<reqwest::Response, ClusterError> {
+        let request = self
+            .servers
+            .http()
+            .post(format!("{}/v1/attempts/{build}/{attempt}/{path}", self.servers.present()));
         let sent = tokio::select! {
             sent = request.body(body).send() => sent,
             () = self.servers.moved() => return Err(ClusterError::Unavailable("the runner left that server".to_owned())),
@@ -103,7 +122,9 @@ impl ApiClient {
         let may_pass = matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::UNAUTHORIZED);
         Err(match problem {
             Some(problem) if problem.code == "stale_attempt" => ClusterError::Fenced,
-            Some(problem) if problem.retryable || may_pass => ClusterError::Unavailable(problem.detail),
+            Some(problem) if problem.retryable || may_pass => {
+                ClusterError::Unavailable(problem.detail)
+            }
             Some(problem) => ClusterError::Refused(problem.detail),
             None => ClusterError::Unavailable(format!("the server answered {status}")),
         })
@@ -112,19 +133,33 @@ impl ApiClient {
 
 impl Cluster for ApiClient {
     fn addresses(&self) -> Vec<String> {
-        self.servers.urls().iter().filter_map(|url| Some(url.split_once("://")?.1.to_owned())).collect()
+        self.servers
+            .urls()
+            .iter()
+            .filter_map(|url| Some(url.split_once("://")?.1.to_owned()))
+            .collect()
     }
 
-    fn report(&self, attempt: AttemptKey, report: AttemptReport) -> BoxFuture<'_, Result<(), ClusterError>> {
+    fn report(
+        &self,
+        attempt: AttemptKey,
+        report: AttemptReport,
+    ) -> BoxFuture<'_, Result<(), ClusterError>> {
         Box::pin(async move {
-            let body = rmp_serde::to_vec_named(&report).map_err(|error| ClusterError::Refused(error.to_string()))?;
+            let body = rmp_serde::to_vec_named(&report)
+                .map_err(|error| ClusterError::Refused(error.to_string()))?;
             self.post(attempt, "reports".to_owned(), body.into()).await
         })
     }
 
-    fn secrets(&self, attempt: AttemptKey, names: Vec<String>) -> BoxFuture<'_, Result<AttemptSecrets, ClusterError>> {
+    fn secrets(
+        &self,
+        attempt: AttemptKey,
+        names: Vec<String>,
+    ) -> BoxFuture<'_, Result<AttemptSecrets, ClusterError>> {
         Box::pin(async move {
-            let body = rmp_serde::to_vec(&names).map_err(|error| ClusterError::Refused(error.to_string()))?;
+            let body = rmp_serde::to_vec(&names)
+                .map_err(|error| ClusterError::Refused(error.to_string()))?;
             self.ask_for_secrets(attempt, "secrets", body).await
         })
     }
@@ -133,9 +168,15 @@ impl Cluster for ApiClient {
         Box::pin(self.ask_for_secrets(attempt, "logins", Vec::new()))
     }
 
-    fn image(&self, attempt: AttemptKey, name: String) -> BoxFuture<'_, Result<Option<Image>, ClusterError>> {
+    fn image(
+        &self,
+        attempt: AttemptKey,
+        name: String,
+    ) -> BoxFuture<'_, Result<Option<Image>, ClusterError>> {
         Box::pin(async move {
-            let answer = self.ask(attempt, format!("images/{}", name.replace('/', "%2F")), Body::default()).await?;
+            let answer = self
+                .ask(attempt, format!("images/{}", name.replace('/', "%2F")), Body::default())
+                .await?;
             answer.json().await.map_err(|error| ClusterError::Unavailable(chain(&error)))
         })
     }
@@ -148,12 +189,19 @@ impl Cluster for ApiClient {
         offset: u64,
     ) -> BoxFuture<'_, Result<ByteStream, ClusterError>> {
         Box::pin(async move {
-            let answer = self.ask(attempt, format!("layers/{image}/{layer}/{offset}"), Body::default()).await?;
+            let answer = self
+                .ask(attempt, format!("layers/{image}/{layer}/{offset}"), Body::default())
+                .await?;
             Ok(answer.bytes_stream().map(|chunk| chunk.map_err(io::Error::other)).boxed())
         })
     }
 
-    fn caches(&self, attempt: AttemptKey, call: CacheCall, body: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, ClusterError>> {
+    fn caches(
+        &self,
+        attempt: AttemptKey,
+        call: CacheCall,
+        body: Vec<u8>,
+    ) -> BoxFuture<'_, Result<Vec<u8>, ClusterError>> {
         Box::pin(async move {
             let answer = self.ask(attempt, format!("caches/{}", call.name()), body.into()).await?;
             tokio::select! {
@@ -163,8 +211,17 @@ impl Cluster for ApiClient {
         })
     }
 
-    fn upload_offset(&self, (build, attempt): AttemptKey, kind: UploadKind, digest: Digest) -> BoxFuture<'_, Option<u64>> {
-        let url = format!("{}/v1/attempts/{build}/{attempt}/uploads/{}/{digest}", self.servers.present(), kind.name());
+    fn upload_offset(
+        &self,
+        (build, attempt): AttemptKey,
+        kind: UploadKind,
+        digest: Digest,
+    ) -> BoxFuture<'_, Option<u64>> {
+        let url = format!(
+            "{}/v1/attempts/{build}/{attempt}/uploads/{}/{digest}",
+            self.servers.present(),
+            kind.name()
+        );
         let request = self.servers.http().get(url).timeout(OFFSET_TIMEOUT);
         Box::pin(async move {
             let response = request.send().await.ok()?.error_for_status().ok()?;
@@ -181,6 +238,10 @@ impl Cluster for ApiClient {
         offset: u64,
         content: ByteStream,
     ) -> BoxFuture<'_, Result<(), ClusterError>> {
-        Box::pin(self.post(attempt, format!("uploads/{}/{digest}?offset={offset}", kind.name()), Body::wrap_stream(content)))
+        Box::pin(self.post(
+            attempt,
+            format!("uploads/{}/{digest}?offset={offset}", kind.name()),
+            Body::wrap_stream(content),
+        ))
     }
 }

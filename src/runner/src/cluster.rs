@@ -37,16 +37,29 @@ pub trait Cluster: Send + Sync {
     }
 
     /// Sends a report, and waits until state has it.
-    fn report(&self, attempt: AttemptKey, report: AttemptReport) -> BoxFuture<'_, Result<(), ClusterError>>;
+    fn report(
+        &self,
+        attempt: AttemptKey,
+        report: AttemptReport,
+    ) -> BoxFuture<'_, Result<(), ClusterError>>;
 
     /// Opens the deploy keys and tokens of the attempt's pipeline.
     fn logins(&self, attempt: AttemptKey) -> BoxFuture<'_, Result<OpenLogins, ClusterError>>;
 
-    /// Returns the values of the secrets with these names, within a bounded time. A refusal names those that the attempt does not get.
-    fn secrets(&self, attempt: AttemptKey, names: Vec<String>) -> BoxFuture<'_, Result<AttemptSecrets, ClusterError>>;
+    /// Returns the values of the secrets with these names, within a bounded time. A refusal names
+    /// those that the attempt does not get.
+    fn secrets(
+        &self,
+        attempt: AttemptKey,
+        names: Vec<String>,
+    ) -> BoxFuture<'_, Result<AttemptSecrets, ClusterError>>;
 
     /// Returns the image with this name or digest, if the cluster has one.
-    fn image(&self, attempt: AttemptKey, name: String) -> BoxFuture<'_, Result<Option<Image>, ClusterError>>;
+    fn image(
+        &self,
+        attempt: AttemptKey,
+        name: String,
+    ) -> BoxFuture<'_, Result<Option<Image>, ClusterError>>;
 
     /// Returns the bytes of a layer of `image`, from `offset` on.
     fn layer(
@@ -58,10 +71,20 @@ pub trait Cluster: Send + Sync {
     ) -> BoxFuture<'_, Result<ByteStream, ClusterError>>;
 
     /// Makes a call about caches, and returns the bytes of its answer.
-    fn caches(&self, attempt: AttemptKey, call: CacheCall, body: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, ClusterError>>;
+    fn caches(
+        &self,
+        attempt: AttemptKey,
+        call: CacheCall,
+        body: Vec<u8>,
+    ) -> BoxFuture<'_, Result<Vec<u8>, ClusterError>>;
 
     /// Returns the bytes that the cluster has of an interrupted upload, if it says.
-    fn upload_offset(&self, attempt: AttemptKey, kind: UploadKind, digest: Digest) -> BoxFuture<'_, Option<u64>>;
+    fn upload_offset(
+        &self,
+        attempt: AttemptKey,
+        kind: UploadKind,
+        digest: Digest,
+    ) -> BoxFuture<'_, Option<u64>>;
 
     /// Stores an object durably, if it has this digest. `content` is its bytes from `offset` on.
     fn upload(

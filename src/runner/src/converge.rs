@@ -1,5 +1,6 @@
-//! Keeps what runs in step with the assignments: starts or adopts what is assigned, stops what is canceled, deletes the rest. Keeps
-//! nothing that it could not read again from the disk, and must not know where assignments come from.
+//! Keeps what runs in step with the assignments: starts or adopts what is assigned, stops what is
+//! canceled, deletes the rest. Keeps nothing that it could not read again from the disk, and must
+//! not know where assignments come from.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +21,8 @@ use swell_model::build::{
     messages::RunnerStatus,
 };
 
-/// How often attempts that broke off are taken up again, and the free space is measured. Nothing else waits for it.
+/// How often attempts that broke off are taken up again, and the free space is measured. Nothing
+/// else waits for it.
 const TICK: Duration = Duration::from_secs(1);
 
 /// State of an attempt on this runner.
@@ -49,7 +51,8 @@ struct Converger {
     runs: TaskTracker,
 }
 
-/// Converges on `assignments` until their sender is gone, and says in `status` what it works on. Before the first it touches no attempt.
+/// Converges on `assignments` until their sender is gone, and says in `status` what it works on.
+/// Before the first it touches no attempt.
 pub(super) async fn converge(
     attempts: Attempts,
     client: Arc<ApiClient>,
@@ -59,7 +62,8 @@ pub(super) async fn converge(
 ) {
     let local = attempts.on_disk().into_iter().map(|attempt| (attempt, Local::Idle)).collect();
     let _freeing = AbortOnDropHandle::new(tokio::spawn(keep_space(Arc::clone(&attempts.inner))));
-    let mut this = Converger { attempts, client, local, fenced: BTreeSet::new(), tasks: JoinSet::new(), runs };
+    let mut this =
+        Converger { attempts, client, local, fenced: BTreeSet::new(), tasks: JoinSet::new(), runs };
     let mut tick = Box::pin(sleep(TICK));
     loop {
         if let Some(assigned) = &*assignments.borrow_and_update() {
@@ -84,7 +88,8 @@ pub(super) async fn converge(
 
 impl Converger {
     fn stop_unwanted(&mut self, assigned: &[Assignment]) {
-        let is_canceled: BTreeMap<_, _> = assigned.iter().map(|one| (one.key(), one.build.cancel_requested)).collect();
+        let is_canceled: BTreeMap<_, _> =
+            assigned.iter().map(|one| (one.key(), one.build.cancel_requested)).collect();
         for (&attempt, local) in &mut self.local {
             match (&*local, is_canceled.get(&attempt)) {
                 (Local::Running(stop), None | Some(true)) => {
@@ -95,7 +100,11 @@ impl Converger {
                     *local = Local::Discarding;
                     let attempts = self.attempts.clone();
                     self.tasks.spawn(async move {
-                        contained(attempt, async move { attempts.discard(attempt.0, attempt.1).await }).await;
+                        contained(
+                            attempt,
+                            async move { attempts.discard(attempt.0, attempt.1).await },
+                        )
+                        .await;
                         (attempt, None)
                     });
                 }
@@ -118,8 +127,10 @@ impl Converger {
         let key = (build.id, attempt);
         let (stop, stopped) = watch::channel(build.cancel_requested);
         self.local.insert(key, Local::Running(stop));
-        let (attempts, job) =
-            (self.attempts.clone(), AttemptJob { build, attempt, access, file, source: self.client.git_source(&source) });
+        let (attempts, job) = (
+            self.attempts.clone(),
+            AttemptJob { build, attempt, access, file, source: self.client.git_source(&source) },
+        );
         let run = self.runs.track_future(async move { attempts.run(job, stopped).await });
         self.tasks.spawn(async move {
             let is_settled = contained(key, run).await.unwrap_or(false);
@@ -136,15 +147,22 @@ impl Converger {
     }
 
     fn status(&self) -> RunnerStatus {
-        let at_work = self.local.iter().filter(|(_, local)| matches!(local, Local::Running(_) | Local::Interrupted));
-        // Measured each time: on a full disk an attempt is lost within milliseconds, and its build would come back at once.
+        let at_work = self
+            .local
+            .iter()
+            .filter(|(_, local)| matches!(local, Local::Running(_) | Local::Interrupted));
+        // Measured each time: on a full disk an attempt is lost within milliseconds, and its build
+        // would come back at once.
         let accepts_work = self.fenced.is_empty() && !lacks_space(&self.attempts.inner.root);
         RunnerStatus { attempts: at_work.map(|(attempt, _)| *attempt).collect(), accepts_work }
     }
 }
 
 /// Runs `work` in a task of its own, so that a panic ends the work on this attempt and on no other.
-async fn contained<T: Send + 'static>((build, attempt): AttemptKey, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+async fn contained<T: Send + 'static>(
+    (build, attempt): AttemptKey,
+    work: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
     let done = AbortOnDropHandle::new(tokio::spawn(work)).await;
     done.inspect_err(|error| tracing::error!(%build, attempt, %error, "work on an attempt failed within the runner")).ok()
 }
@@ -169,8 +187,16 @@ mod tests {
     async fn runner_has_a_status_but_accepts_no_work_while_a_fenced_attempt_takes_long_to_delete() {
         let dir = tempfile::tempdir().unwrap();
         let (data_dir, shim) = (dir.path().to_owned(), Default::default());
-        let each = BuildLimits { resources: Default::default(), disk: ByteSize(0), timeout: Millis(0) };
-        let caps = BuildCaps { total: each.resources, each, inodes: 0, pids: 0, image_disk: each.disk, caches: ByteSize(0) };
+        let each =
+            BuildLimits { resources: Default::default(), disk: ByteSize(0), timeout: Millis(0) };
+        let caps = BuildCaps {
+            total: each.resources,
+            each,
+            inodes: 0,
+            pids: 0,
+            image_disk: each.disk,
+            caches: ByteSize(0),
+        };
         let options = AttemptsOptions {
             data_dir,
             shim,
@@ -188,12 +214,21 @@ mod tests {
         // Deleting it waits for this.
         let hold = attempts.hold((BuildId(1), 1)).await;
 
-        let ((_assign, assignments), (status, mut statuses)) = (watch::channel(Some(Vec::new())), watch::channel(None));
-        let _task =
-            AbortOnDropHandle::new(tokio::spawn(converge(attempts.clone(), client, assignments, status, TaskTracker::new())));
+        let ((_assign, assignments), (status, mut statuses)) =
+            (watch::channel(Some(Vec::new())), watch::channel(None));
+        let _task = AbortOnDropHandle::new(tokio::spawn(converge(
+            attempts.clone(),
+            client,
+            assignments,
+            status,
+            TaskTracker::new(),
+        )));
         let mut until = async |accepts_work| {
             let wanted = Some(RunnerStatus { attempts: BTreeSet::new(), accepts_work });
-            timeout(WAIT_MAX, statuses.wait_for(|status| *status == wanted)).await.unwrap().unwrap();
+            timeout(WAIT_MAX, statuses.wait_for(|status| *status == wanted))
+                .await
+                .unwrap()
+                .unwrap();
         };
         until(false).await;
         assert_eq!(attempts.on_disk(), [(BuildId(1), 1)]);

@@ -1,5 +1,5 @@
-//! The disk of an attempt: a volume that holds its checkout and `$OUT`, and the runner's own disk below that. Must not know what is
-//! run there.
+//! The disk of an attempt: a volume that holds its checkout and `$OUT`, and the runner's own disk
+//! below that. Must not know what is run there.
 
 use std::{
     path::{Path, PathBuf},
@@ -31,7 +31,8 @@ const FREE_EVERY: Duration = Duration::from_secs(2);
 /// How often the runner's own disk is looked at while a phase runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The bytes for a disk of `size` in `folder`: half of the free space at most, so that no build fills that by itself.
+/// The bytes for a disk of `size` in `folder`: half of the free space at most, so that no build
+/// fills that by itself.
 fn bytes_allowed(folder: &Path, size: ByteSize) -> Result<u64, FolderError> {
     Ok(size.0.min(disk_space::of(folder).map_err(failed("measure", folder))?.available / 2))
 }
@@ -41,13 +42,16 @@ pub(super) fn lacks_space(folder: &Path) -> bool {
     disk_space::of(folder).is_ok_and(|space| space.available < AVAILABLE_BYTES_MIN)
 }
 
-/// Removes unused caches and layers whenever the disk lacks space: no attempt comes then that would. Never returns.
+/// Removes unused caches and layers whenever the disk lacks space: no attempt comes then that
+/// would. Never returns.
 pub(super) async fn keep_space(inner: Arc<Inner>) {
     let mut was_full = false;
     loop {
         let is_full = lacks_space(&inner.root);
         match (was_full, is_full) {
-            (false, true) => tracing::warn!(folder = %inner.root.display(), "disk is full, accepting no builds"),
+            (false, true) => {
+                tracing::warn!(folder = %inner.root.display(), "disk is full, accepting no builds")
+            }
             (true, false) => tracing::info!("disk has space, accepting builds again"),
             _ => {}
         }
@@ -74,7 +78,8 @@ fn free_space(inner: &Inner) {
 impl Run {
     /// Makes an empty disk of `size`, or of less where space is short, and returns its bytes.
     pub(super) async fn make_disk(&self, size: ByteSize) -> Result<u64, Stop> {
-        let (folder, has_volumes, inodes) = (self.folder.clone(), self.inner.has_volumes, self.inner.options.caps.inodes);
+        let (folder, has_volumes, inodes) =
+            (self.folder.clone(), self.inner.has_volumes, self.inner.options.caps.inodes);
         let make = move || -> Result<u64, Stop> {
             swell_system::crash::delay("attempt::disk_delay_ms");
             folder.clear_disk()?;
@@ -85,13 +90,16 @@ impl Run {
                 }
                 folder.volume().create(bytes, inodes).map_err(FolderError::from)?;
             }
-            [folder.workspace(), folder.out(), folder.home()].iter().try_for_each(|dir| make_dir(dir))?;
+            [folder.workspace(), folder.out(), folder.home()]
+                .iter()
+                .try_for_each(|dir| make_dir(dir))?;
             Ok(bytes)
         };
         self.run_blocking(make).await?
     }
 
-    /// Makes the disk anew, unless the bytes that it was `made` with are those that a disk of `size` would get now.
+    /// Makes the disk anew, unless the bytes that it was `made` with are those that a disk of
+    /// `size` would get now.
     pub(super) async fn resize_disk(&self, made: Option<u64>, size: ByteSize) -> Result<(), Stop> {
         let folder = self.folder.clone();
         if made != Some(self.run_blocking(move || bytes_allowed(folder.path(), size)).await??) {
@@ -100,13 +108,17 @@ impl Run {
         Ok(())
     }
 
-    /// Mounts the disk where an earlier process made it, and returns the first of the user ids that belong to it.
+    /// Mounts the disk where an earlier process made it, and returns the first of the user ids that
+    /// belong to it.
     pub(super) async fn open_disk(&self) -> Result<u32, Stop> {
         if !self.inner.has_volumes {
             return Ok(ContainerSpec::ID_BASE);
         }
         let volume = self.folder.volume();
-        Ok(self.run_blocking(move || volume.mount().and_then(|()| volume.id_base())).await?.map_err(FolderError::from)?)
+        Ok(self
+            .run_blocking(move || volume.mount().and_then(|()| volume.id_base()))
+            .await?
+            .map_err(FolderError::from)?)
     }
 
     /// Fails if something that was written to the disk is lost, so that no artifact is made of it.
@@ -115,8 +127,13 @@ impl Run {
         Ok(self.run_blocking(move || volume.check_writes()).await?.map_err(FolderError::from)?)
     }
 
-    /// The space that a writer lacked, if any. It was granted `size`, and its last words were `output`.
-    pub(super) async fn shortage(&self, size: ByteSize, output: String) -> Result<Option<Shortage>, Stop> {
+    /// The space that a writer lacked, if any. It was granted `size`, and its last words were
+    /// `output`.
+    pub(super) async fn shortage(
+        &self,
+        size: ByteSize,
+        output: String,
+    ) -> Result<Option<Shortage>, Stop> {
         let folder = self.folder.clone();
         let look = move || match folder.volume().exhausted(&output) {
             _ if is_disk_full(folder.path()) => Some(Shortage::RunnerDisk),
@@ -129,12 +146,14 @@ impl Run {
     }
 }
 
-/// Ready once the disk of `folder` has only its reserve left. Volumes take space as they are written, so several can get there.
+/// Ready once the disk of `folder` has only its reserve left. Volumes take space as they are
+/// written, so several can get there.
 pub(super) async fn reserve_reached(folder: PathBuf) {
     loop {
         sleep(POLL_INTERVAL).await;
         let folder = folder.clone();
-        if matches!(spawn_blocking(move || disk_space::of(&folder)).await, Ok(Ok(space)) if space.available == 0) {
+        if matches!(spawn_blocking(move || disk_space::of(&folder)).await, Ok(Ok(space)) if space.available == 0)
+        {
             return;
         }
     }

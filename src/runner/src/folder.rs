@@ -1,5 +1,6 @@
-//! What an attempt leaves on disk, so that whoever comes after a crash goes on where it stood. Blocking; every write is whole or not
-//! at all, also through a power cut. Must not know how phases run.
+//! What an attempt leaves on disk, so that whoever comes after a crash goes on where it stood.
+//! Blocking; every write is whole or not at all, also through a power cut. Must not know how phases
+//! run.
 //!
 //! | in `attempts/b12-1/` | meaning |
 //! |---|---|
@@ -90,7 +91,8 @@ pub(super) struct Record {
     pub attempt: u32,
     pub pipeline: PipelineName,
     pub commit: CommitId,
-    /// Files of phases that ended before the machine restarted may never have reached the disk: such an attempt cannot go on.
+    /// Files of phases that ended before the machine restarted may never have reached the disk:
+    /// such an attempt cannot go on.
     pub boot_id: String,
     /// Phases that began; those that ended did well or were skipped, except the last.
     pub phases: Vec<PhaseRecord>,
@@ -126,9 +128,11 @@ impl Record {
         }
     }
 
-    /// Whether it is of this attempt, and not of one with the same number in a cluster that was made anew.
+    /// Whether it is of this attempt, and not of one with the same number in a cluster that was
+    /// made anew.
     pub fn is_of(&self, build: &Build, attempt: u32) -> bool {
-        (self.build, self.attempt, &self.pipeline, &self.commit) == (build.id, attempt, &build.pipeline, &build.commit)
+        (self.build, self.attempt, &self.pipeline, &self.commit)
+            == (build.id, attempt, &build.pipeline, &build.commit)
     }
 
     pub fn phase(&self, phase: Phase) -> Option<&PhaseRecord> {
@@ -266,8 +270,9 @@ impl Folder {
         write(&self.end_path(), end)
     }
 
-    /// Removes everything. Whatever runs in it must have been ended before. The name disappears first, so that half a folder is never
-    /// taken for an attempt; [`remove_leftovers`] ends what a crash interrupted here.
+    /// Removes everything. Whatever runs in it must have been ended before. The name disappears
+    /// first, so that half a folder is never taken for an attempt; [`remove_leftovers`] ends what a
+    /// crash interrupted here.
     pub fn remove(&self) -> Result<(), FolderError> {
         let parent = self.path.parent().unwrap_or(Path::new("/"));
         let name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -291,13 +296,19 @@ fn remove_set_aside(path: &Path) -> Result<(), FolderError> {
     remove_dir(path)
 }
 
-/// Removes folders whose removal was interrupted. One that cannot be removed only takes space, until the next start tries again.
+/// Removes folders whose removal was interrupted. One that cannot be removed only takes space,
+/// until the next start tries again.
 pub(super) fn remove_leftovers(attempts: &Path) {
     let entries = match fs::read_dir(attempts) {
         Ok(entries) => entries,
-        Err(error) => return tracing::warn!(%error, folder = %attempts.display(), "failed to look for removed attempts"),
+        Err(error) => {
+            return tracing::warn!(%error, folder = %attempts.display(), "failed to look for removed attempts");
+        }
     };
-    for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(TRASH_PREFIX)) {
+    for entry in entries
+        .flatten()
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with(TRASH_PREFIX))
+    {
         if let Err(error) = remove_set_aside(&entry.path()) {
             tracing::warn!(%error, "failed to remove what is left of an attempt, remove it by hand to free its space");
         }
@@ -305,7 +316,11 @@ pub(super) fn remove_leftovers(attempts: &Path) {
 }
 
 pub(super) fn make_dir(path: &Path) -> Result<(), FolderError> {
-    Ok(fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed("create", path))?)
+    Ok(fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(failed("create", path))?)
 }
 
 pub(super) fn remove_dir(path: &Path) -> Result<(), FolderError> {
@@ -318,12 +333,18 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, FolderError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed("read", path)(error).into()),
     };
-    let damaged = |error: rmp_serde::decode::Error| FolderError::Damaged { path: path.to_owned(), why: error.to_string() };
+    let damaged = |error: rmp_serde::decode::Error| FolderError::Damaged {
+        path: path.to_owned(),
+        why: error.to_string(),
+    };
     rmp_serde::from_slice(&bytes).map(Some).map_err(damaged)
 }
 
 fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), FolderError> {
-    let damaged = |error: rmp_serde::encode::Error| FolderError::Damaged { path: path.to_owned(), why: error.to_string() };
+    let damaged = |error: rmp_serde::encode::Error| FolderError::Damaged {
+        path: path.to_owned(),
+        why: error.to_string(),
+    };
     let bytes = rmp_serde::to_vec_named(value).map_err(damaged)?;
     Ok(replace(path, &bytes, Survives::PowerCuts).map_err(failed("write", path))?)
 }
@@ -356,7 +377,9 @@ mod tests {
             lost_manifest: None,
             provenance: None,
         };
-        let file = PipelineFile::parse("[build]\nmemory = \"1048577KiB\"\n[package]\nrun = \"true\"\n").unwrap();
+        let file =
+            PipelineFile::parse("[build]\nmemory = \"1048577KiB\"\n[package]\nrun = \"true\"\n")
+                .unwrap();
         let phase = PhaseRecord {
             phase: Phase::Build,
             started_at: Timestamp(5),
@@ -376,17 +399,27 @@ mod tests {
             boot_id: boot_id(),
             phases: vec![phase],
             spent: Millis(17),
-            checkout: Some(CheckedOut { committed_at_s: 99, file: file.clone(), text: String::new() }),
+            checkout: Some(CheckedOut {
+                committed_at_s: 99,
+                file: file.clone(),
+                text: String::new(),
+            }),
             image: None,
             running: Some(Running { phase: Phase::Build, segment: "002-build".into() }),
             artifact: Some(artifact.clone()),
         };
         folder.write_record(&record).unwrap();
         let kept = folder.read_record().unwrap().unwrap();
-        assert_eq!((kept.artifact, kept.phases, kept.running), (record.artifact, record.phases, record.running));
+        assert_eq!(
+            (kept.artifact, kept.phases, kept.running),
+            (record.artifact, record.phases, record.running)
+        );
         assert_eq!(kept.checkout.unwrap().file.build, file.build);
         folder.write_end(&Ending::Succeeded { artifact, file: String::new(), log: None }).unwrap();
-        assert!(matches!(folder.read_end().unwrap(), Some(Ending::Succeeded { .. })) && folder.has_ended());
+        assert!(
+            matches!(folder.read_end().unwrap(), Some(Ending::Succeeded { .. }))
+                && folder.has_ended()
+        );
         fs::write(folder.record_path(), "x").unwrap();
         assert!(matches!(folder.read_record(), Err(FolderError::Damaged { .. })));
         folder.remove().unwrap();

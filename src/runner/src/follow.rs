@@ -1,5 +1,5 @@
-//! Following the log of an attempt while it is written. Its files are looked at for new output once for all who follow it. Must not know
-//! how a log is kept.
+//! Following the log of an attempt while it is written. Its files are looked at for new output once
+//! for all who follow it. Must not know how a log is kept.
 
 use std::{
     collections::HashMap,
@@ -25,7 +25,8 @@ use swell_model::interfaces::LogChunk;
 /// How often a log is looked at when it has just changed, and at the least when it does not.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
 
-/// A follower shows the beginning of a line that is not ended after so long: a prompt, a progress bar.
+/// A follower shows the beginning of a line that is not ended after so long: a prompt, a progress
+/// bar.
 const PARTIAL_LINE_AFTER: Duration = Duration::from_millis(500);
 
 /// The logs that are followed, by the folder of the attempt.
@@ -49,10 +50,9 @@ impl FollowedLogs {
             changes: watch.changes.clone(),
             _watch: watch,
         };
-        Box::pin(futures::stream::unfold(
-            follower,
-            |mut follower| async move { follower.next().await.map(|chunk| (chunk, follower)) },
-        ))
+        Box::pin(futures::stream::unfold(follower, |mut follower| async move {
+            follower.next().await.map(|chunk| (chunk, follower))
+        }))
     }
 
     fn watch(&self, folder: &Folder) -> Arc<LogWatch> {

@@ -1,5 +1,6 @@
-//! Lets git fetch hosted repositories without the runner's key: git asks this relay on loopback, with a password that is good for nothing
-//! else, and the relay asks the runner's present server. Knows nothing of what is fetched.
+//! Lets git fetch hosted repositories without the runner's key: git asks this relay on loopback,
+//! with a password that is good for nothing else, and the relay asks the runner's present server.
+//! Knows nothing of what is fetched.
 
 use std::{convert::Infallible, io, net::Ipv4Addr, time::Duration};
 
@@ -44,7 +45,8 @@ impl GitRelay {
     pub fn start(servers: Servers) -> io::Result<Self> {
         let mut random = [0; 32];
         getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
-        let (listener, password) = (sockets::listen((Ipv4Addr::LOCALHOST, 0).into())?, hex::encode(random));
+        let (listener, password) =
+            (sockets::listen((Ipv4Addr::LOCALHOST, 0).into())?, hex::encode(random));
         let url = format!("http://{}", listener.local_addr()?);
         let serving = tokio::spawn(accept(listener, servers, Digest::of(password.as_bytes())));
         Ok(Self { url, password, _serving: AbortOnDropHandle::new(serving) })
@@ -76,12 +78,21 @@ async fn serve(stream: TcpStream, servers: Servers, password: Digest) {
     }
 }
 
-async fn relay(request: Request<Incoming>, servers: Servers, password: Digest) -> Result<Response<Body>, Infallible> {
+async fn relay(
+    request: Request<Incoming>,
+    servers: Servers,
+    password: Digest,
+) -> Result<Response<Body>, Infallible> {
     let (head, body) = request.into_parts();
-    let Some(path) = fetch_path(&head.method, &head.uri).filter(|_| password_of(&head.headers) == Some(password)) else {
+    let Some(path) = fetch_path(&head.method, &head.uri)
+        .filter(|_| password_of(&head.headers) == Some(password))
+    else {
         return Ok(answer(StatusCode::FORBIDDEN, HeaderMap::new(), Body::default()));
     };
-    let request = servers.http().request(head.method, servers.present() + path).headers(passed(&head.headers));
+    let request = servers
+        .http()
+        .request(head.method, servers.present() + path)
+        .headers(passed(&head.headers));
     Ok(match request.body(Body::wrap(body)).send().await {
         Ok(response) => answer(response.status(), passed(response.headers()), response.into()),
         Err(error) => {
@@ -95,13 +106,17 @@ async fn relay(request: Request<Incoming>, servers: Servers, password: Digest) -
 fn fetch_path<'a>(method: &Method, uri: &'a Uri) -> Option<&'a str> {
     let path = uri.path_and_query()?.as_str();
     let (repository, rest) = path.strip_prefix("/git/")?.split_once(".git/")?;
-    let is_fetch = matches!((method.as_str(), rest), ("GET", "info/refs?service=git-upload-pack") | ("POST", "git-upload-pack"));
+    let is_fetch = matches!(
+        (method.as_str(), rest),
+        ("GET", "info/refs?service=git-upload-pack") | ("POST", "git-upload-pack")
+    );
     (is_fetch && repository.parse::<RepositoryName>().is_ok()).then_some(path)
 }
 
 /// A hash, so that the time of comparing it tells nothing.
 fn password_of(headers: &HeaderMap) -> Option<Digest> {
-    let decoded = STANDARD.decode(headers.get(AUTHORIZATION)?.as_bytes().strip_prefix(b"Basic ")?).ok()?;
+    let decoded =
+        STANDARD.decode(headers.get(AUTHORIZATION)?.as_bytes().strip_prefix(b"Basic ")?).ok()?;
     decoded.rsplit(|byte| *byte == b':').next().map(Digest::of)
 }
 
@@ -124,7 +139,9 @@ mod tests {
 
     #[tokio::test]
     async fn relay_passes_on_only_fetches_with_its_password() {
-        let relay = GitRelay::start(Servers::local(vec!["127.0.0.1:1".to_owned()], "token").unwrap()).unwrap();
+        let relay =
+            GitRelay::start(Servers::local(vec!["127.0.0.1:1".to_owned()], "token").unwrap())
+                .unwrap();
         let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
         for (path, password, status) in [
             ("/git/shop.git/git-upload-pack", relay.password.as_str(), 502),
@@ -132,9 +149,16 @@ mod tests {
             ("/git/shop.git/git-receive-pack", relay.password.as_str(), 403),
             ("/v1/attempts/b1/1/reports", relay.password.as_str(), 403),
         ] {
-            let response = client.post(format!("{}{path}", relay.url)).basic_auth("git", Some(password)).send().await;
+            let response = client
+                .post(format!("{}{path}", relay.url))
+                .basic_auth("git", Some(password))
+                .send()
+                .await;
             assert_eq!(response.unwrap().status(), status, "{path}");
         }
-        assert_eq!(fetch_path(&Method::POST, &Uri::from_static("/git/../v1/renew?.git/git-upload-pack")), None);
+        assert_eq!(
+            fetch_path(&Method::POST, &Uri::from_static("/git/../v1/renew?.git/git-upload-pack")),
+            None
+        );
     }
 }

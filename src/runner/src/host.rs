@@ -1,5 +1,5 @@
-//! What a build with `image = "host"` depends on besides its commit: a fingerprint of the runner's own system. Blocking; must not know
-//! what it is used for.
+//! What a build with `image = "host"` depends on besides its commit: a fingerprint of the runner's
+//! own system. Blocking; must not know what it is used for.
 
 use std::{
     fs,
@@ -31,14 +31,17 @@ type Fingerprint = (Vec<(u64, SystemTime)>, String);
 /// The last answer, and the times and sizes of the files from which it follows.
 static CACHED: Mutex<Option<Fingerprint>> = Mutex::new(None);
 
-/// `sha256:` and the hash of the architecture, `/etc/os-release`, the list of installed packages, and the names in `/usr/local`. Two runners
-/// with the same packages have the same.
+/// `sha256:` and the hash of the architecture, `/etc/os-release`, the list of installed packages,
+/// and the names in `/usr/local`. Two runners with the same packages have the same.
 pub(super) fn fingerprint() -> String {
     let stamp = |path: &&str| {
         let meta = fs::metadata(path).ok();
-        meta.map_or((0, SystemTime::UNIX_EPOCH), |meta| (meta.len(), meta.modified().unwrap_or(SystemTime::UNIX_EPOCH)))
+        meta.map_or((0, SystemTime::UNIX_EPOCH), |meta| {
+            (meta.len(), meta.modified().unwrap_or(SystemTime::UNIX_EPOCH))
+        })
     };
-    let stamps: Vec<_> = PACKAGE_LISTS.iter().chain(&FOLDERS).chain(&["/etc/os-release"]).map(stamp).collect();
+    let stamps: Vec<_> =
+        PACKAGE_LISTS.iter().chain(&FOLDERS).chain(&["/etc/os-release"]).map(stamp).collect();
     let mut cached = CACHED.lock().unwrap_or_else(PoisonError::into_inner);
     match &*cached {
         Some((known, answer)) if *known == stamps => answer.clone(),
@@ -72,7 +75,8 @@ fn compute() -> String {
 
 fn names_in(folder: &Path) -> String {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut names: Vec<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    let mut names: Vec<_> =
+        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
     names.join("\n")
 }

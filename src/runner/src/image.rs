@@ -1,5 +1,5 @@
-//! The image of an attempt: asks the servers once which one its name means, and fetches the layers that this runner lacks. Must not
-//! know how they are unpacked or mounted.
+//! The image of an attempt: asks the servers once which one its name means, and fetches the layers
+//! that this runner lacks. Must not know how they are unpacked or mounted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,15 +29,19 @@ use swell_sandbox::shim::ImageSpec;
 const READY_WITHIN: Duration = Duration::from_secs(60 * 60);
 /// The longest silence of a server.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// Tries in a row that bring nothing, and the pause between them: longer in all than hundreds of runners take to fetch a new image
-/// from a server, which serves only some at a time.
+/// Tries in a row that bring nothing, and the pause between them: longer in all than hundreds of
+/// runners take to fetch a new image from a server, which serves only some at a time.
 const TRIES_MAX: u32 = 600;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl Run {
-    /// Records the image that `file` names, unless that was done before: all phases run in the same one.
+    /// Records the image that `file` names, unless that was done before: all phases run in the same
+    /// one.
     pub(super) async fn prepare_image(&mut self, file: &PipelineFile) -> Result<(), Stop> {
-        let (pipeline_file::Image::Oci(name), None) = (&file.build.image, &self.record.image) else { return Ok(()) };
+        let (pipeline_file::Image::Oci(name), None) = (&file.build.image, &self.record.image)
+        else {
+            return Ok(());
+        };
         if let Some(why) = &self.inner.unisolated {
             return Err(failed(
                 format!("this runner has no containers ({why}), so no images"),
@@ -50,7 +54,8 @@ impl Run {
         };
         let own = architecture(std::env::consts::ARCH);
         if image.architecture != own {
-            let reason = format!("image `{name}` is for {}, and the runner is {own}", image.architecture);
+            let reason =
+                format!("image `{name}` is for {}, and the runner is {own}", image.architecture);
             return Err(failed(reason, "name another image, or choose the runner by its labels"));
         }
         self.line(Phase::Checkout, &format!("image {name} is {}", image.digest))?;
@@ -75,37 +80,55 @@ impl Run {
         let (inner, folder, ids) = (self.inner.clone(), self.folder.clone(), image.chain_ids());
         let pinned = self.run_blocking(move || {
             inner.layers.pin(folder.path(), &ids)?;
-            Ok::<Vec<usize>, LayerError>((0..ids.len()).filter(|index| !inner.layers.has(&ids[*index])).collect())
+            Ok::<Vec<usize>, LayerError>(
+                (0..ids.len()).filter(|index| !inner.layers.has(&ids[*index])).collect(),
+            )
         });
         let missing = pinned.await??;
         if missing.is_empty() {
             return Ok(());
         }
         let size = ByteSize(missing.iter().map(|index| image.layers[*index].size).sum());
-        self.line(Phase::Checkout, &format!("fetching {} of the image's {} layers, {size}", missing.len(), image.layers.len()))?;
-        let added = self.unless_stopped(timeout(READY_WITHIN, self.add_layers(&image, missing))).await?;
+        self.line(
+            Phase::Checkout,
+            &format!(
+                "fetching {} of the image's {} layers, {size}",
+                missing.len(),
+                image.layers.len()
+            ),
+        )?;
+        let added =
+            self.unless_stopped(timeout(READY_WITHIN, self.add_layers(&image, missing))).await?;
         added.map_err(|_| lost("the image was not unpacked within an hour"))?
     }
 
     async fn add_layers(&self, image: &Image, missing: Vec<usize>) -> Result<(), Stop> {
-        let broken_off = |error: tokio::task::JoinError| Stop::Later(format!("unpacking a layer was broken off: {error}"));
+        let broken_off = |error: tokio::task::JoinError| {
+            Stop::Later(format!("unpacking a layer was broken off: {error}"))
+        };
         for index in missing {
-            // The guard moves into the blocking work on the disk, which outlasts an attempt that is stopped.
+            // The guard moves into the blocking work on the disk, which outlasts an attempt that is
+            // stopped.
             let turn = Arc::clone(&self.inner.layers.turn).lock_owned().await;
             let (inner, ids, layer) = (self.inner.clone(), image.chain_ids(), image.layers[index]);
             if inner.layers.has(&ids[index]) {
                 continue;
             }
             let (file, inner, turn) =
-                spawn_blocking(move || (inner.layers.begin(layer.size), inner, turn)).await.map_err(broken_off)?;
+                spawn_blocking(move || (inner.layers.begin(layer.size), inner, turn))
+                    .await
+                    .map_err(broken_off)?;
             self.fetch_layer(image.digest, layer, File::from_std(file?)).await?;
-            let unpacked = spawn_blocking(move || (inner.layers.unpack(&ids[..index], &ids[index], layer.diff_id), turn));
+            let unpacked = spawn_blocking(move || {
+                (inner.layers.unpack(&ids[..index], &ids[index], layer.diff_id), turn)
+            });
             unpacked.await.map_err(broken_off)?.0?;
         }
         Ok(())
     }
 
-    /// Writes a layer to `file`, and goes on at any server where it broke off. Unpacking checks its digest.
+    /// Writes a layer to `file`, and goes on at any server where it broke off. Unpacking checks its
+    /// digest.
     async fn fetch_layer(&self, image: Digest, layer: Layer, mut file: File) -> Result<(), Stop> {
         let (mut offset, mut tries) = (0, 0);
         while offset < layer.size {
@@ -118,13 +141,22 @@ impl Run {
         file.flush().await.map_err(|error| lost(format!("the runner's disk: {error}")))
     }
 
-    async fn fetch_rest(&self, image: Digest, layer: Layer, offset: &mut u64, file: &mut File) -> Result<(), ClusterError> {
-        let mut content = answered(self.inner.cluster.layer(self.key(), image, layer.digest, *offset)).await?;
+    async fn fetch_rest(
+        &self,
+        image: Digest,
+        layer: Layer,
+        offset: &mut u64,
+        file: &mut File,
+    ) -> Result<(), ClusterError> {
+        let mut content =
+            answered(self.inner.cluster.layer(self.key(), image, layer.digest, *offset)).await?;
         while *offset < layer.size {
             let Ok(Ok(Some(chunk))) = timeout(ANSWER_WITHIN, content.try_next()).await else {
                 return Err(ClusterError::Unavailable("a layer broke off".to_owned()));
             };
-            file.write_all(&chunk).await.map_err(|error| ClusterError::Refused(format!("the runner's disk: {error}")))?;
+            file.write_all(&chunk)
+                .await
+                .map_err(|error| ClusterError::Refused(format!("the runner's disk: {error}")))?;
             *offset += chunk.len() as u64;
         }
         Ok(())
@@ -137,8 +169,12 @@ impl Run {
     }
 }
 
-async fn answered<T>(request: impl Future<Output = Result<T, ClusterError>>) -> Result<T, ClusterError> {
-    timeout(ANSWER_WITHIN, request).await.map_err(|_| ClusterError::Unavailable("no server answered".to_owned()))?
+async fn answered<T>(
+    request: impl Future<Output = Result<T, ClusterError>>,
+) -> Result<T, ClusterError> {
+    timeout(ANSWER_WITHIN, request)
+        .await
+        .map_err(|_| ClusterError::Unavailable("no server answered".to_owned()))?
 }
 
 async fn wait_for_retry(error: ClusterError, tries: &mut u32) -> Result<(), Stop> {
@@ -152,7 +188,12 @@ async fn wait_for_retry(error: ClusterError, tries: &mut u32) -> Result<(), Stop
 }
 
 fn failed(reason: String, hint: &str) -> Stop {
-    Stop::End(AttemptEnd::Failed(BuildFailure { phase: Phase::Checkout, reason, hint: hint.to_owned(), output: String::new() }))
+    Stop::End(AttemptEnd::Failed(BuildFailure {
+        phase: Phase::Checkout,
+        reason,
+        hint: hint.to_owned(),
+        output: String::new(),
+    }))
 }
 
 impl From<LayerError> for Stop {

@@ -1,5 +1,6 @@
-//! Reads JUnit reports, which a build wrote and may have written to do harm. No entity that a document declares is expanded, nothing is
-//! fetched, and nesting takes no memory. Pure; must not know where reports lie.
+//! Reads JUnit reports, which a build wrote and may have written to do harm. No entity that a
+//! document declares is expanded, nothing is fetched, and nesting takes no memory. Pure; must not
+//! know where reports lie.
 
 use quick_xml::{
     Reader,
@@ -46,7 +47,8 @@ struct Case {
 }
 
 impl Results {
-    /// Adds the cases of a report, also those before an error. The counts that it states are ignored.
+    /// Adds the cases of a report, also those before an error. The counts that it states are
+    /// ignored.
     pub fn read(&mut self, xml: &[u8], scrubber: &Scrubber) -> Result<(), JunitError> {
         let mut reader = Reader::from_reader(xml);
         reader.config_mut().expand_empty_elements = true;
@@ -67,7 +69,9 @@ impl Results {
                     }
                 }
                 Event::GeneralRef(name) if case.is_in_failure => {
-                    case.texts.details.push_str(&unescaped(&format!("&{};", String::from_utf8_lossy(&name))));
+                    case.texts
+                        .details
+                        .push_str(&unescaped(&format!("&{};", String::from_utf8_lossy(&name))));
                 }
                 text @ (Event::Text(_) | Event::CData(_)) if case.is_in_failure => {
                     case.texts.details.push_str(&String::from_utf8_lossy(&text));
@@ -87,8 +91,14 @@ impl Results {
         }
         if case.has_failed && self.failures.len() < FAILED_TESTS_MAX {
             let FailedTest { class, name, message, details } = case.texts;
-            let [class, name, message] = [class, name, message].map(|text| masked(&text, NAME_BYTES_MAX, scrubber));
-            self.failures.push(FailedTest { class, name, message, details: masked(&details, DETAILS_BYTES_MAX, scrubber) });
+            let [class, name, message] =
+                [class, name, message].map(|text| masked(&text, NAME_BYTES_MAX, scrubber));
+            self.failures.push(FailedTest {
+                class,
+                name,
+                message,
+                details: masked(&details, DETAILS_BYTES_MAX, scrubber),
+            });
         }
     }
 }
@@ -101,11 +111,16 @@ impl Case {
         };
         match element.local_name().as_ref() {
             b"testcase" => {
-                let texts = FailedTest { class: attribute("classname"), name: attribute("name"), ..FailedTest::default() };
+                let texts = FailedTest {
+                    class: attribute("classname"),
+                    name: attribute("name"),
+                    ..FailedTest::default()
+                };
                 *self = Self { texts, ..Self::default() };
             }
             b"failure" | b"error" if !self.has_failed => {
-                (self.has_failed, self.is_in_failure, self.texts.message) = (true, true, attribute("message"));
+                (self.has_failed, self.is_in_failure, self.texts.message) =
+                    (true, true, attribute("message"));
             }
             b"skipped" => self.is_skipped = true,
             _ => {}
@@ -153,21 +168,32 @@ mod tests {
         );
         assert_eq!((read, summary.passed, summary.failed, summary.skipped), (Ok(()), 2, 2, 1));
         let FailedTest { class, name, message, details } = &failures[1];
-        assert_eq!([class, name, message, details], ["C", "[masked secret]", "1 < 2", "got [masked secret] <b>"]);
+        assert_eq!(
+            [class, name, message, details],
+            ["C", "[masked secret]", "1 < 2", "got [masked secret] <b>"]
+        );
     }
 
     #[test]
     fn hostile_report_expands_nothing_and_stays_within_bounds() {
         let entities = r#"<!DOCTYPE x [<!ENTITY a "aaaa"><!ENTITY b "&a;&a;"><!ENTITY c SYSTEM "file:///etc/passwd">]>"#;
-        let (results, cut_off) = read(&format!("{entities}<testsuite><testcase name='&b;'><error>&b;&c;</error></testcase>"));
+        let (results, cut_off) = read(&format!(
+            "{entities}<testsuite><testcase name='&b;'><error>&b;&c;</error></testcase>"
+        ));
         assert_eq!([&results.failures[0].name, &results.failures[0].details], ["&b;", "&b;&c;"]);
         assert!(matches!(cut_off, Err(JunitError::Malformed(_))));
         assert_eq!(read(&"<a>".repeat(100_000)).1, Err(JunitError::TooDeep));
         assert_eq!(read("<project/>").1, Err(JunitError::NoSuite));
         let long = "x".repeat(DETAILS_BYTES_MAX - 8) + "hunter&amp;2000";
-        let case = format!("<testcase name='{long}' classname='{long}'><error message='{long}'>{long}</error></testcase>");
+        let case = format!(
+            "<testcase name='{long}' classname='{long}'><error message='{long}'>{long}</error></testcase>"
+        );
         let (Results { summary, failures }, _) = read(&case.repeat(120));
-        assert!(summary.failed == 120 && failures.len() == FAILED_TESTS_MAX && failures[0].details.ends_with("x[masked "));
+        assert!(
+            summary.failed == 120
+                && failures.len() == FAILED_TESTS_MAX
+                && failures[0].details.ends_with("x[masked ")
+        );
         assert!(rmp_serde::to_vec_named(&failures).unwrap().len() as u64 <= FAILED_TESTS_BYTES_MAX);
     }
 }

@@ -1,4 +1,5 @@
-//! The unpacked layers of images on this runner, within a bound on their size. Blocking. Must not know where layers come from.
+//! The unpacked layers of images on this runner, within a bound on their size. Blocking. Must not
+//! know where layers come from.
 //!
 //! | path | meaning |
 //! |---|---|
@@ -28,7 +29,9 @@ use swell_system::{
 /// Why a layer is not on this runner.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LayerError {
-    #[error("the runner lacks {0} for it, beside the images in use; raise its `image_disk_max`, or free space on its disk")]
+    #[error(
+        "the runner lacks {0} for it, beside the images in use; raise its `image_disk_max`, or free space on its disk"
+    )]
     NoSpace(ByteSize),
     /// No runner could unpack it.
     #[error("{0}")]
@@ -77,10 +80,15 @@ impl Layers {
     /// Keeps these layers, present or to come, while the folder `attempt` exists.
     pub fn pin(&self, attempt: &Path, ids: &[Digest]) -> Result<(), LayerError> {
         let _pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
-        let (path, text) = (attempt.join("layers"), ids.iter().map(Digest::hex).collect::<Vec<_>>().join("\n"));
+        let (path, text) =
+            (attempt.join("layers"), ids.iter().map(Digest::hex).collect::<Vec<_>>().join("\n"));
         replace(&path, text.as_bytes(), Survives::Crashes).map_err(failed("write", &path))?;
-        for path in ids.iter().rev().filter(|id| self.has(id)).map(|id| self.folder(id).join("size")) {
-            File::open(&path).and_then(|file| file.set_modified(SystemTime::now())).map_err(failed("touch", &path))?;
+        for path in
+            ids.iter().rev().filter(|id| self.has(id)).map(|id| self.folder(id).join("size"))
+        {
+            File::open(&path)
+                .and_then(|file| file.set_modified(SystemTime::now()))
+                .map_err(failed("touch", &path))?;
         }
         Ok(())
     }
@@ -88,7 +96,9 @@ impl Layers {
     /// Removes unused layers until `size` bytes may be written. The caller holds the lock `turn`.
     pub fn make_space(&self, size: u64) -> Result<(), LayerError> {
         remove_dir(&self.scratch())?;
-        [self.scratch().join("layer"), self.root.join("layers")].iter().try_for_each(|folder| make_dir(folder))?;
+        [self.scratch().join("layer"), self.root.join("layers")]
+            .iter()
+            .try_for_each(|folder| make_dir(folder))?;
         self.free(size).map(drop)
     }
 
@@ -106,22 +116,40 @@ impl Layers {
         unpacked
     }
 
-    fn unpack_in(&self, scratch: &Path, below: &[Digest], id: &Digest, diff_id: Digest) -> Result<(), LayerError> {
+    fn unpack_in(
+        &self,
+        scratch: &Path,
+        below: &[Digest],
+        id: &Digest,
+        diff_id: Digest,
+    ) -> Result<(), LayerError> {
         let (blob, layer) = (scratch.join("blob"), scratch.join("layer"));
-        let plan = File::open(&blob).and_then(|file| LayerPlan::read(file, diff_id)).map_err(failed("check", &blob))?;
-        let (bytes_max, file) = (self.free(plan.disk_bytes)?, File::open(&blob).map_err(failed("read", &blob))?);
-        let written = write_layer(&self.stack(below), &layer.join("files"), scratch, move || plan.apply_to_root(file, bytes_max));
-        let bytes = written.map_err(failed("use an overlay in", scratch))?.map_err(|error| match error.kind() {
-            ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::AlreadyExists | ErrorKind::InvalidInput => {
-                LayerError::Invalid(error)
-            }
-            _ => LayerError::File(failed("write", &layer)(error)),
-        })?;
+        let plan = File::open(&blob)
+            .and_then(|file| LayerPlan::read(file, diff_id))
+            .map_err(failed("check", &blob))?;
+        let (bytes_max, file) =
+            (self.free(plan.disk_bytes)?, File::open(&blob).map_err(failed("read", &blob))?);
+        let written = write_layer(&self.stack(below), &layer.join("files"), scratch, move || {
+            plan.apply_to_root(file, bytes_max)
+        });
+        let bytes =
+            written.map_err(failed("use an overlay in", scratch))?.map_err(|error| match error
+                .kind()
+            {
+                ErrorKind::NotFound
+                | ErrorKind::NotADirectory
+                | ErrorKind::AlreadyExists
+                | ErrorKind::InvalidInput => LayerError::Invalid(error),
+                _ => LayerError::File(failed("write", &layer)(error)),
+            })?;
         let sized = replace(&layer.join("size"), bytes.to_string().as_bytes(), Survives::PowerCuts);
-        Ok(sized.and_then(|()| fs::rename(&layer, self.folder(id))).map_err(failed("keep", &layer))?)
+        Ok(sized
+            .and_then(|()| fs::rename(&layer, self.folder(id)))
+            .map_err(failed("keep", &layer))?)
     }
 
-    /// Removes the layers that were used least recently until `needed` bytes may be written. Returns how many may.
+    /// Removes the layers that were used least recently until `needed` bytes may be written.
+    /// Returns how many may.
     fn free(&self, needed: u64) -> Result<u64, LayerError> {
         if needed > self.bytes_max {
             return Err(LayerError::NoSpace(ByteSize(needed - self.bytes_max)));
@@ -134,7 +162,8 @@ impl Layers {
             if allowed >= needed {
                 return Ok(allowed);
             }
-            let (_, bytes, id) = layers.pop().ok_or(LayerError::NoSpace(ByteSize(needed - allowed)))?;
+            let (_, bytes, id) =
+                layers.pop().ok_or(LayerError::NoSpace(ByteSize(needed - allowed)))?;
             if self.remove_unless_pinned(&id).map_err(failed("remove", &self.folder(&id)))? {
                 used -= bytes;
             }
@@ -148,8 +177,13 @@ impl Layers {
             let Ok(id) = entry?.file_name().to_string_lossy().parse::<Digest>() else { continue };
             let size = self.folder(&id).join("size");
             // One whose file is damaged goes first.
-            let read =
-                || Some((size.metadata().ok()?.modified().ok()?, fs::read_to_string(&size).ok()?.parse::<u64>().ok()?, id));
+            let read = || {
+                Some((
+                    size.metadata().ok()?.modified().ok()?,
+                    fs::read_to_string(&size).ok()?.parse::<u64>().ok()?,
+                    id,
+                ))
+            };
             layers.push(read().unwrap_or((SystemTime::UNIX_EPOCH, 0, id)));
         }
         layers.sort_by_key(|layer| std::cmp::Reverse(*layer));
@@ -161,7 +195,11 @@ impl Layers {
         for attempt in fs::read_dir(&self.attempts)? {
             match fs::read_to_string(attempt?.path().join("layers")) {
                 Ok(pinned) if pinned.contains(&id.hex()) => return Ok(false),
-                Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Err(error),
+                Err(error)
+                    if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+                {
+                    return Err(error);
+                }
                 _ => {}
             }
         }
@@ -183,9 +221,12 @@ mod tests {
     fn layers_used_least_recently_go_first_and_pinned_ones_stay_through_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let attempts = dir.path().join("attempts");
-        let (layers, ids) = (Layers::beside(&attempts, ByteSize(300)), [1, 2, 3].map(|byte| Digest([byte; 32])));
+        let (layers, ids) =
+            (Layers::beside(&attempts, ByteSize(300)), [1, 2, 3].map(|byte| Digest([byte; 32])));
         for id in &ids {
-            [layers.folder(id), attempts.join(id.short())].iter().for_each(|folder| make_dir(folder).unwrap());
+            [layers.folder(id), attempts.join(id.short())]
+                .iter()
+                .for_each(|folder| make_dir(folder).unwrap());
             fs::write(layers.folder(id).join("size"), "100").unwrap();
             layers.pin(&attempts.join(id.short()), &[*id]).unwrap();
         }

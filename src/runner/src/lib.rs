@@ -1,11 +1,13 @@
-//! A runner: runs the attempts that a server assigns, from the checkout to the artifact, and survives its own death and the server's.
-//! Must not know how attempts are assigned, nor of Raft.
+//! A runner: runs the attempts that a server assigns, from the checkout to the artifact, and
+//! survives its own death and the server's. Must not know how attempts are assigned, nor of Raft.
 //!
 //! - `service`: the whole runner; `converge`: keeps what runs in step with the assignments
-//! - `session`, `log_readers`, `client`, `git_relay`: the way to the servers; `cluster`, `transfer`: all that an attempt knows of it
+//! - `session`, `log_readers`, `client`, `git_relay`: the way to the servers; `cluster`,
+//!   `transfer`: all that an attempt knows of it
 //! - `folder`: what an attempt leaves on disk
 //! - `run`: the attempt from its beginning, or from where it stood, to its end
-//! - `checkout`, `phase`, `upload`: what it does on the way; `phase_outcome`: what a phase's end means
+//! - `checkout`, `phase`, `upload`: what it does on the way; `phase_outcome`: what a phase's end
+//!   means
 //! - `sources`: the commit with its submodules and LFS files
 //! - `secrets`: those of its phases; `test_reports`, `junit`: the results of its tests
 //! - `image`: the image that its phases run in; `layers`: those of all images, unpacked
@@ -16,17 +18,23 @@
 //! - `report`: telling state, in order, again while no server leads
 //! - `host`: a fingerprint of this machine
 //!
-//! After `kill -9` of the runner at any moment the phase that ran goes on in its shim; [`Attempts::run`] with the same job adopts it. A phase that
-//! ended is not run again. A checkout that was not finished is made anew. Storing is repeated: content has one name. That the attempt ended
-//! is on disk before state is told, unless the disk is full, and is told until it is answered.
+//! After `kill -9` of the runner at any moment the phase that ran goes on in its shim;
+//! [`Attempts::run`] with the same job adopts it. A phase that ended is not run again. A checkout
+//! that was not finished is made anew. Storing is repeated: content has one name. That the attempt
+//! ended is on disk before state is told, unless the disk is full, and is told until it is
+//! answered.
 //!
-//! A machine that restarted meanwhile is another matter: files that phases wrote may be missing. Such an attempt is lost.
+//! A machine that restarted meanwhile is another matter: files that phases wrote may be missing.
+//! Such an attempt is lost.
 //!
-//! Crash points, in the order in which they are passed: `attempt::acknowledging`, `attempt::begun` (the folder exists),
-//! `attempt::before_checkout`, `attempt::checked_out` (not yet recorded), `attempt::checkout_recorded`, for each phase that has a script
-//! `attempt::before_phase`, `attempt::phase_recorded` (not yet started), `attempt::phase_started`, `attempt::phase_ended` (not yet recorded),
-//! `attempt::phase_done`; then `attempt::packed`, `attempt::artifact_stored`, `attempt::manifest_stored`, `attempt::upload_done`,
-//! `attempt::log_stored`, `attempt::end_recorded`, `attempt::end_told`; and `attempt::discarding` (the folder has lost its name).
+//! Crash points, in the order in which they are passed: `attempt::acknowledging`, `attempt::begun`
+//! (the folder exists), `attempt::before_checkout`, `attempt::checked_out` (not yet recorded),
+//! `attempt::checkout_recorded`, for each phase that has a script `attempt::before_phase`,
+//! `attempt::phase_recorded` (not yet started), `attempt::phase_started`, `attempt::phase_ended`
+//! (not yet recorded), `attempt::phase_done`; then `attempt::packed`, `attempt::artifact_stored`,
+//! `attempt::manifest_stored`, `attempt::upload_done`, `attempt::log_stored`,
+//! `attempt::end_recorded`, `attempt::end_told`; and `attempt::discarding` (the folder has lost its
+//! name).
 
 mod cache;
 mod checkout;
@@ -91,7 +99,8 @@ pub use swell_sandbox::isolation::Level;
 use swell_sandbox::runtime::{self, ShimRuntime};
 use swell_system::{error_chain::chain, files::failed};
 
-/// What one attempt holds while something works on it; what is done aside has a share, so that nobody else begins before that has ended.
+/// What one attempt holds while something works on it; what is done aside has a share, so that
+/// nobody else begins before that has ended.
 type Hold = Arc<OwnedMutexGuard<()>>;
 
 /// How often removing an attempt is tried, and how long between.
@@ -129,7 +138,8 @@ pub struct AttemptsOptions {
     pub shim: ShimRuntime,
     /// What this machine allows: see [`swell_sandbox::isolation::probe`].
     pub isolation: Level,
-    /// Whether phases may run as plain processes where the machine allows no better. For `swell dev` and the demo alone.
+    /// Whether phases may run as plain processes where the machine allows no better. For
+    /// `swell dev` and the demo alone.
     pub allow_unisolated: bool,
     /// The most that builds get, whatever they ask.
     pub caps: BuildCaps,
@@ -148,7 +158,9 @@ pub enum AttemptError {
     )]
     NotIsolated(String),
     /// Builds could fill the machine's disk.
-    #[error("the disks of builds cannot be bounded here ({0}); install e2fsprogs and mount, and load the kernel's module `loop`")]
+    #[error(
+        "the disks of builds cannot be bounded here ({0}); install e2fsprogs and mount, and load the kernel's module `loop`"
+    )]
     NoVolumes(String),
     /// The data folder cannot be used.
     #[error(transparent)]
@@ -168,7 +180,8 @@ struct Inner {
     options: AttemptsOptions,
     /// Why phases are not isolated, where they are not.
     unisolated: Option<String>,
-    /// Whether attempts get volumes, and with them ids of their own. Only `swell dev` may do without.
+    /// Whether attempts get volumes, and with them ids of their own. Only `swell dev` may do
+    /// without.
     has_volumes: bool,
     /// The folder `attempts/` below `data_dir`.
     root: PathBuf,
@@ -184,19 +197,26 @@ struct Inner {
 }
 
 impl Attempts {
-    /// Opens the attempts in `options.data_dir`. Nothing is started or ended: what ran goes on until [`Attempts::run`] or
-    /// [`Attempts::discard`] is called for it.
+    /// Opens the attempts in `options.data_dir`. Nothing is started or ended: what ran goes on
+    /// until [`Attempts::run`] or [`Attempts::discard`] is called for it.
     ///
     /// # Errors
     /// Where builds cannot be isolated and that is not allowed; where the folder cannot be used.
-    pub async fn open(options: AttemptsOptions, mirrors: Mirrors, cluster: Arc<dyn Cluster>) -> Result<Self, AttemptError> {
+    pub async fn open(
+        options: AttemptsOptions,
+        mirrors: Mirrors,
+        cluster: Arc<dyn Cluster>,
+    ) -> Result<Self, AttemptError> {
         let unisolated = match &options.isolation {
             Level::Full => None,
             Level::None { why } if options.allow_unisolated => Some(why.clone()),
             Level::None { why } => return Err(AttemptError::NotIsolated(why.clone())),
         };
         if let Some(why) = &unisolated {
-            tracing::warn!(reason = why, "builds are NOT isolated: their scripts run as plain processes of this user");
+            tracing::warn!(
+                reason = why,
+                "builds are NOT isolated: their scripts run as plain processes of this user"
+            );
         }
         let has_volumes = match swell_sandbox::volume::probe() {
             _ if unisolated.is_some() => false,
@@ -217,33 +237,53 @@ impl Attempts {
         let leftovers = root.clone();
         // Nobody waits for it: it takes as long as builds left files.
         drop(spawn_blocking(move || folder::remove_leftovers(&leftovers)));
-        let tag = swell_model::digest::Digest::of(root.as_os_str().as_encoded_bytes()).hex()[..8].to_owned();
+        let tag = swell_model::digest::Digest::of(root.as_os_str().as_encoded_bytes()).hex()[..8]
+            .to_owned();
         let layers = Layers::beside(&root, options.caps.image_disk);
-        let caches = cache::layers::CacheLayers::at(root.with_file_name("caches"), options.caps.caches);
+        let caches =
+            cache::layers::CacheLayers::at(root.with_file_name("caches"), options.caps.caches);
         let (holds, logs) = (Mutex::default(), FollowedLogs::default());
         Ok(Self {
-            inner: Arc::new(Inner { options, caches, unisolated, has_volumes, root, tag, mirrors, layers, cluster, holds, logs }),
+            inner: Arc::new(Inner {
+                options,
+                caches,
+                unisolated,
+                has_volumes,
+                root,
+                tag,
+                mirrors,
+                layers,
+                cluster,
+                holds,
+                logs,
+            }),
         })
     }
 
-    /// The attempts of which something is on disk, such as after a restart, in order. Reads one folder.
+    /// The attempts of which something is on disk, such as after a restart, in order. Reads one
+    /// folder.
     pub fn on_disk(&self) -> Vec<(BuildId, u32)> {
         let entries = std::fs::read_dir(&self.inner.root).into_iter().flatten().flatten();
-        let mut keys: Vec<_> = entries.filter_map(|entry| folder::key_of(entry.file_name().to_str()?)).collect();
+        let mut keys: Vec<_> =
+            entries.filter_map(|entry| folder::key_of(entry.file_name().to_str()?)).collect();
         keys.sort();
         keys
     }
 
-    /// Runs an attempt to its end, from its beginning or from where it stood, and tells state. Returns true when state knows how it ended or
-    /// says that it is not the live one (then nothing of it is left), and false when nobody could be told: then call again.
+    /// Runs an attempt to its end, from its beginning or from where it stood, and tells state.
+    /// Returns true when state knows how it ended or says that it is not the live one (then nothing
+    /// of it is left), and false when nobody could be told: then call again.
     ///
-    /// `stopped` becoming true stops it: what runs is asked to end, then killed, and state is told that it was canceled.
+    /// `stopped` becoming true stops it: what runs is asked to end, then killed, and state is told
+    /// that it was canceled.
     pub async fn run(&self, job: AttemptJob, stopped: watch::Receiver<bool>) -> bool {
         let key = (job.build.id, job.attempt);
         let hold = self.hold(key).await;
         let (build, attempt) = key;
         // Boxed: each future around this large one would copy it on the stack.
-        if let Err(why) = Box::pin(Run::new(self.inner.clone(), job, stopped, hold).until_its_end()).await {
+        if let Err(why) =
+            Box::pin(Run::new(self.inner.clone(), job, stopped, hold).until_its_end()).await
+        {
             tracing::warn!(%build, attempt, reason = why, "failed to report an attempt, taking it up again");
             return false;
         }
@@ -289,7 +329,8 @@ impl Inner {
 
 async fn discard_once(folder: &Folder, hold: Hold) -> Result<(), String> {
     let log = folder.log();
-    let segments = spawn_blocking(move || log::segments(&log)).await.map_err(|error| error.to_string())?;
+    let segments =
+        spawn_blocking(move || log::segments(&log)).await.map_err(|error| error.to_string())?;
     for (_, _, dir) in segments {
         runtime::clear(&dir).await.map_err(|error| chain(&error))?;
     }
@@ -302,7 +343,12 @@ async fn discard_once(folder: &Folder, hold: Hold) -> Result<(), String> {
 }
 
 impl LogSource for Attempts {
-    fn follow(&self, build: BuildId, attempt: u32, start: u64) -> Option<BoxStream<'static, LogChunk>> {
+    fn follow(
+        &self,
+        build: BuildId,
+        attempt: u32,
+        start: u64,
+    ) -> Option<BoxStream<'static, LogChunk>> {
         let folder = self.inner.folder((build, attempt));
         folder.exists().then(|| self.inner.logs.follow(folder, start))
     }

@@ -1,9 +1,10 @@
-//! The log of an attempt as its runner has it: segments that are written one after the other and read as one. Must not know what the
-//! phases do.
+//! The log of an attempt as its runner has it: segments that are written one after the other and
+//! read as one. Must not know what the phases do.
 //!
-//! `log/` holds a folder for each segment, `NNN-PHASE`, numbered from 000: either the folder of a phase's shim, or one with the spool of
-//! the runner's own lines. A segment gets nothing more once the next exists, or once the attempt's `end` exists; so readers know when to
-//! go on. The raw log is the bytes of all their frames, one after the other; an offset in it stays valid for good.
+//! `log/` holds a folder for each segment, `NNN-PHASE`, numbered from 000: either the folder of a
+//! phase's shim, or one with the spool of the runner's own lines. A segment gets nothing more once
+//! the next exists, or once the attempt's `end` exists; so readers know when to go on. The raw log
+//! is the bytes of all their frames, one after the other; an offset in it stays valid for good.
 
 use std::{
     fs,
@@ -35,8 +36,9 @@ fn parse(name: &str) -> Option<(u32, Phase)> {
 /// The segments in `log`, by number.
 pub(super) fn segments(log: &Path) -> Vec<(u32, Phase, PathBuf)> {
     let entries = fs::read_dir(log).into_iter().flatten().flatten();
-    let known =
-        entries.filter_map(|entry| parse(entry.file_name().to_str()?).map(|(number, phase)| (number, phase, entry.path())));
+    let known = entries.filter_map(|entry| {
+        parse(entry.file_name().to_str()?).map(|(number, phase)| (number, phase, entry.path()))
+    });
     let mut segments: Vec<_> = known.collect();
     segments.sort();
     segments
@@ -70,9 +72,13 @@ impl LogWriter {
 
     /// How much the next segment may hold.
     pub fn policy(&self) -> OutputPolicy {
-        let size = |(_, _, dir): (u32, Phase, PathBuf)| fs::metadata(dir.join(SPOOL_FILE)).map_or(0, |meta| meta.len());
+        let size = |(_, _, dir): (u32, Phase, PathBuf)| {
+            fs::metadata(dir.join(SPOOL_FILE)).map_or(0, |meta| meta.len())
+        };
         let used: u64 = segments(&self.log).into_iter().map(size).sum();
-        OutputPolicy::Head { limit_bytes: LOG_BYTES_MAX.saturating_sub(used).max(SEGMENT_BYTES_MIN) }
+        OutputPolicy::Head {
+            limit_bytes: LOG_BYTES_MAX.saturating_sub(used).max(SEGMENT_BYTES_MIN),
+        }
     }
 
     /// Writes a line of the runner's own.
@@ -82,7 +88,8 @@ impl LogWriter {
             let dir = self.log.join(name);
             make_dir(&dir)?;
             let policy = OutputPolicy::Head { limit_bytes: SEGMENT_BYTES_MIN };
-            let spool = SpoolWriter::create(&dir, policy).map_err(failed("create a log in", &dir))?;
+            let spool =
+                SpoolWriter::create(&dir, policy).map_err(failed("create a log in", &dir))?;
             self.own = Some((phase, spool));
         }
         if let Some((_, spool)) = &mut self.own {
@@ -95,8 +102,8 @@ impl LogWriter {
 /// Lines that follow each other within so many milliseconds may share a chunk, and its time.
 const TOGETHER_MS: u64 = 10;
 
-/// Cuts frames into chunks of whole lines, so that the cost of a log follows its bytes and not its lines. A chunk has the time of its first
-/// byte.
+/// Cuts frames into chunks of whole lines, so that the cost of a log follows its bytes and not its
+/// lines. A chunk has the time of its first byte.
 struct Cutter {
     /// Where `line` begins in the raw log.
     start: u64,
@@ -108,7 +115,10 @@ struct Cutter {
 impl Cutter {
     fn push(&mut self, frame: &Frame, phase: Phase, chunks: &mut Vec<LogChunk>) {
         let stderr = frame.stream == Stream::Stderr;
-        if self.of.is_some_and(|(_, was_stderr, was_phase)| (was_stderr, was_phase) != (stderr, phase)) {
+        if self
+            .of
+            .is_some_and(|(_, was_stderr, was_phase)| (was_stderr, was_phase) != (stderr, phase))
+        {
             self.flush(chunks);
         }
         let mut rest = frame.bytes.as_slice();
@@ -152,7 +162,14 @@ impl Cutter {
                 last.text += &text;
                 last.end = end;
             }
-            None => chunks.push(LogChunk { start: self.start, end, at, stderr, phase: phase.name().to_owned(), text }),
+            None => chunks.push(LogChunk {
+                start: self.start,
+                end,
+                at,
+                stderr,
+                phase: phase.name().to_owned(),
+                text,
+            }),
         }
         self.line.drain(..len);
         self.start = end;
@@ -162,7 +179,8 @@ impl Cutter {
     }
 }
 
-/// How many of the bytes are there without the beginning of a character whose rest is still to come.
+/// How many of the bytes are there without the beginning of a character whose rest is still to
+/// come.
 fn whole_characters(bytes: &[u8]) -> usize {
     let tail = bytes.len().saturating_sub(3);
     let incomplete = |at: &usize| {
@@ -218,7 +236,8 @@ impl LogReader {
     /// Of the chunks from `first` on, what comes before the raw offset that was asked for.
     fn leave_out(&self, first: usize, chunks: &mut Vec<LogChunk>) {
         if chunks.get(first).is_some_and(|chunk| chunk.start < self.start) {
-            let wanted: Vec<_> = chunks.drain(first..).filter_map(|chunk| from_byte(chunk, self.start)).collect();
+            let wanted: Vec<_> =
+                chunks.drain(first..).filter_map(|chunk| from_byte(chunk, self.start)).collect();
             chunks.extend(wanted);
         }
     }
@@ -232,9 +251,11 @@ impl LogReader {
             if self.read_frame(chunks) {
                 continue;
             }
-            // In this order: whatever was written before the end, or before the next segment, is there by the second read.
+            // In this order: whatever was written before the end, or before the next segment, is
+            // there by the second read.
             let is_over = self.folder.has_ended() || !self.folder.exists();
-            let next = segments(&self.folder.log()).into_iter().find(|(number, ..)| *number >= self.next);
+            let next =
+                segments(&self.folder.log()).into_iter().find(|(number, ..)| *number >= self.next);
             if self.current.is_some() && next.is_none() && !is_over {
                 return Found::Nothing;
             }
@@ -330,8 +351,14 @@ impl LogExtent {
     /// Looks at the log in `folder`. Blocking.
     pub fn of(folder: &Folder) -> Self {
         let segments = segments(&folder.log());
-        let last_bytes = segments.last().map_or(0, |(.., dir)| fs::metadata(dir.join(SPOOL_FILE)).map_or(0, |meta| meta.len()));
-        Self { segments: segments.len(), last_bytes, is_over: folder.has_ended() || !folder.exists() }
+        let last_bytes = segments
+            .last()
+            .map_or(0, |(.., dir)| fs::metadata(dir.join(SPOOL_FILE)).map_or(0, |meta| meta.len()));
+        Self {
+            segments: segments.len(),
+            last_bytes,
+            is_over: folder.has_ended() || !folder.exists(),
+        }
     }
 }
 
@@ -349,9 +376,16 @@ pub(super) mod tests {
 
     pub fn end(folder: &Folder) {
         let (digest, size) = (Digest::of(b""), ByteSize(0));
-        let artifact =
-            StoredArtifact { digest, size, unpacked_size: size, manifest: digest, lost_manifest: None, provenance: None };
-        let ending = super::super::folder::Ending::Succeeded { artifact, file: String::new(), log: None };
+        let artifact = StoredArtifact {
+            digest,
+            size,
+            unpacked_size: size,
+            manifest: digest,
+            lost_manifest: None,
+            provenance: None,
+        };
+        let ending =
+            super::super::folder::Ending::Succeeded { artifact, file: String::new(), log: None };
         folder.write_end(&ending).unwrap();
     }
 
@@ -371,7 +405,8 @@ pub(super) mod tests {
         let shim = folder.log().join(log.add_shim(Phase::Build));
         make_dir(&shim).unwrap();
         let mut spool = SpoolWriter::create(&shim, log.policy()).unwrap();
-        // A character in two frames, a line in two streams, a byte that is no text, no line break at the end.
+        // A character in two frames, a line in two streams, a byte that is no text, no line break
+        // at the end.
         for (stream, bytes) in [
             (Stream::Stdout, b"caf\xc3".as_slice()),
             (Stream::Stdout, b"\xa9\nhalf".as_slice()),
@@ -385,7 +420,10 @@ pub(super) mod tests {
         LogWriter::open(folder.log()).line(Phase::Upload, "packed").unwrap();
         end(&folder);
         let chunks = read_all(&folder, 0);
-        let lines: Vec<_> = chunks.iter().map(|chunk| (chunk.phase.as_str(), chunk.stderr, chunk.text.as_str())).collect();
+        let lines: Vec<_> = chunks
+            .iter()
+            .map(|chunk| (chunk.phase.as_str(), chunk.stderr, chunk.text.as_str()))
+            .collect();
         let expected = [
             ("checkout", false, "checking out\n"),
             ("build", false, "café\n"),
@@ -400,7 +438,9 @@ pub(super) mod tests {
         }
         let whole: String = chunks.iter().map(|chunk| chunk.text.as_str()).collect();
         let within_a_character = chunks[1].start + 4..chunks[1].end;
-        for start in (0..chunks.last().unwrap().end).filter(|start| !within_a_character.contains(start)) {
+        for start in
+            (0..chunks.last().unwrap().end).filter(|start| !within_a_character.contains(start))
+        {
             let read = read_all(&folder, start);
             assert!(read[0].start <= start && read[0].end > start, "{start}: {:?}", read[0]);
             let tail: String = read.iter().map(|chunk| chunk.text.as_str()).collect();
@@ -434,9 +474,15 @@ pub(super) mod tests {
         end(&folder);
         let chunks = read_all(&folder, 0);
         assert!(
-            chunks.len() < 300 && chunks.iter().all(|chunk| chunk.text.ends_with('\n') && chunk.text.len() <= CHUNK_BYTES_MAX)
+            chunks.len() < 300
+                && chunks
+                    .iter()
+                    .all(|chunk| chunk.text.ends_with('\n') && chunk.text.len() <= CHUNK_BYTES_MAX)
         );
-        assert!(chunks.iter().map(|chunk| chunk.text.as_str()).collect::<String>() == "no\n".repeat(1_001_000));
+        assert!(
+            chunks.iter().map(|chunk| chunk.text.as_str()).collect::<String>()
+                == "no\n".repeat(1_001_000)
+        );
     }
 
     #[test]
@@ -447,7 +493,11 @@ pub(super) mod tests {
         LogWriter::open(folder.log()).line(Phase::Build, &line).unwrap();
         end(&folder);
         let chunks = read_all(&folder, 0);
-        assert!(chunks.len() == 3 && chunks.iter().all(|chunk| chunk.text.len() <= CHUNK_BYTES_MAX), "{}", chunks.len());
+        assert!(
+            chunks.len() == 3 && chunks.iter().all(|chunk| chunk.text.len() <= CHUNK_BYTES_MAX),
+            "{}",
+            chunks.len()
+        );
         assert_eq!(chunks.iter().map(|chunk| chunk.text.as_str()).collect::<String>(), line + "\n");
     }
 }

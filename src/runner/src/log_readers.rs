@@ -1,4 +1,5 @@
-//! The logs that a server reads through one session, a batch for each request. Knows nothing of how a log is kept.
+//! The logs that a server reads through one session, a batch for each request. Knows nothing of how
+//! a log is kept.
 
 use std::collections::HashMap;
 
@@ -28,9 +29,18 @@ pub(super) struct LogReaders {
 }
 
 impl LogReaders {
-    /// Notes that the server waits for a batch. Returns false where it has more readers than it may.
-    pub fn request(&mut self, logs: &dyn LogSource, reader: u64, (build, attempt): AttemptKey, start: u64) -> bool {
-        let open = || batches(logs.follow(build, attempt, start).unwrap_or_else(|| stream::empty().boxed()));
+    /// Notes that the server waits for a batch. Returns false where it has more readers than it
+    /// may.
+    pub fn request(
+        &mut self,
+        logs: &dyn LogSource,
+        reader: u64,
+        (build, attempt): AttemptKey,
+        start: u64,
+    ) -> bool {
+        let open = || {
+            batches(logs.follow(build, attempt, start).unwrap_or_else(|| stream::empty().boxed()))
+        };
         self.requested.insert(reader, self.idle.remove(&reader).unwrap_or_else(open));
         self.requested.len() + self.idle.len() <= LOG_READERS_MAX
     }
@@ -55,7 +65,8 @@ fn batches(lines: BoxStream<'static, LogChunk>) -> Batches {
         while let Some(line) = next {
             bytes += line.bytes();
             batch.push(line);
-            next = if bytes < LOG_BATCH_BYTES { lines.next().now_or_never().flatten() } else { None };
+            next =
+                if bytes < LOG_BATCH_BYTES { lines.next().now_or_never().flatten() } else { None };
         }
         Some((batch, lines))
     });

@@ -1,4 +1,5 @@
-//! The network of a phase: its allow list within the operator's bound, the site's CA, and its ledger. Must not know how it is enforced.
+//! The network of a phase: its allow list within the operator's bound, the site's CA, and its
+//! ledger. Must not know how it is enforced.
 
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
 
@@ -35,27 +36,47 @@ const BUNDLE_VARIABLES: [&str; 8] = [
 ];
 
 /// The system's authorities on Debian, Red Hat and SUSE.
-const SYSTEM_BUNDLES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
+const SYSTEM_BUNDLES: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+];
 
 /// Refusals that the hint of a failure names.
 const NAMED_MAX: usize = 3;
 
 impl Run {
     /// Gives the container of `spec` the network that `file` lists, if any.
-    pub(super) async fn with_network(&mut self, mut spec: ShimSpec, phase: Phase, file: &PipelineFile) -> Result<ShimSpec, Stop> {
-        let (Network::Allow(destinations), Isolation::Container(container)) = (&file.build.network, &mut spec.kind) else {
+    pub(super) async fn with_network(
+        &mut self,
+        mut spec: ShimSpec,
+        phase: Phase,
+        file: &PipelineFile,
+    ) -> Result<ShimSpec, Stop> {
+        let (Network::Allow(destinations), Isolation::Container(container)) =
+            (&file.build.network, &mut spec.kind)
+        else {
             // A plain process reaches anything, and nobody counts.
             self.record.facts.egress.is_incomplete = self.inner.unisolated.is_some();
             return Ok(spec);
         };
         let settings = self.inner.options.network.clone();
         let is_of_fork = self.job.build.is_of_fork();
-        if let Some(refused) = destinations.iter().find(|destination| !settings.allows(destination, is_of_fork)) {
-            let reason = format!("this runner does not let builds{} reach {refused}", if is_of_fork { " of forks" } else { "" });
+        if let Some(refused) =
+            destinations.iter().find(|destination| !settings.allows(destination, is_of_fork))
+        {
+            let reason = format!(
+                "this runner does not let builds{} reach {refused}",
+                if is_of_fork { " of forks" } else { "" }
+            );
             let hint =
                 "remove it from [build].network, or ask the runner's operator to add it to `allow` under [network]".to_owned();
-            return Err(Stop::End(AttemptEnd::Failed(BuildFailure { phase, reason, hint, output: String::new() })));
+            return Err(Stop::End(AttemptEnd::Failed(BuildFailure {
+                phase,
+                reason,
+                hint,
+                output: String::new(),
+            })));
         }
         if let Some(ca_file) = settings.ca_file.clone() {
             let source = self.folder.path().join("ca.pem");
@@ -63,14 +84,24 @@ impl Run {
             self.run_blocking(move || write_bundle(&ca_file, &bundle))
                 .await?
                 .map_err(|error| lost(format!("the site's CA: {error}")))?;
-            container.binds.push(Bind { source, destination: BUNDLE.into(), read_only: true, owned_by_container: false });
+            container.binds.push(Bind {
+                source,
+                destination: BUNDLE.into(),
+                read_only: true,
+                owned_by_container: false,
+            });
             for name in BUNDLE_VARIABLES {
                 spec.env.entry(name.to_owned()).or_insert_with(|| BUNDLE.to_owned());
             }
         }
         let hides_names = !self.secrets.is_empty();
         let protected = self.inner.cluster.addresses();
-        container.egress = Some(Box::new(EgressSpec { destinations: destinations.clone(), settings, protected, hides_names }));
+        container.egress = Some(Box::new(EgressSpec {
+            destinations: destinations.clone(),
+            settings,
+            protected,
+            hides_names,
+        }));
         // Until the phase has ended and is counted.
         self.record.facts.egress.is_incomplete = true;
         self.keep_record().await?;
@@ -85,7 +116,9 @@ impl Run {
         let log = self.folder.log();
         let sum = move || {
             let mut sum = EgressLedger::default();
-            for (_, _, dir) in segments(&log).into_iter().filter(|(_, _, dir)| dir.join(CHILD_PID_FILE).exists()) {
+            for (_, _, dir) in
+                segments(&log).into_iter().filter(|(_, _, dir)| dir.join(CHILD_PID_FILE).exists())
+            {
                 sum.merge(read_ledger(&dir));
             }
             sum
@@ -94,10 +127,20 @@ impl Run {
         self.keep_record().await
     }
 
-    /// Adds to a failure what the build could not reach: its programs see no more than a connection that ends.
+    /// Adds to a failure what the build could not reach: its programs see no more than a connection
+    /// that ends.
     pub(super) fn with_refusals(&self, mut end: AttemptEnd) -> AttemptEnd {
         if let AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) = &mut end {
-            let refusals: String = self.record.facts.egress.entries.iter().rev().filter_map(refusal).take(NAMED_MAX).collect();
+            let refusals: String = self
+                .record
+                .facts
+                .egress
+                .entries
+                .iter()
+                .rev()
+                .filter_map(refusal)
+                .take(NAMED_MAX)
+                .collect();
             failure.hint.insert_str(0, &refusals);
         }
         end
@@ -109,12 +152,16 @@ fn refusal(entry: &EgressEntry) -> Option<String> {
         EgressOutcome::Reached => return None,
         EgressOutcome::NotListed => "is not in [build].network",
         EgressOutcome::OtherHost => "was sent TLS or HTTP that does not name it plainly",
-        EgressOutcome::PrivateAddress => "has a private address, so `allow` under the runner's [network] must name it",
+        EgressOutcome::PrivateAddress => {
+            "has a private address, so `allow` under the runner's [network] must name it"
+        }
         EgressOutcome::ProtectedAddress => {
             "is the runner's machine, a server or a metadata service, so `allow` under the runner's [network] must have its IP:PORT"
         }
         EgressOutcome::Unreachable => "has no address, or did not answer the runner",
-        EgressOutcome::ProxyFailed => "was not reached through the runner's proxy, which is down or refuses CONNECT to it",
+        EgressOutcome::ProxyFailed => {
+            "was not reached through the runner's proxy, which is down or refuses CONNECT to it"
+        }
     };
     let host = if entry.host == "*" { "a name that it looked up" } else { entry.host.as_str() };
     Some(format!("{host}{} {why}; ", entry.port.map(|port| format!(":{port}")).unwrap_or_default()))
@@ -133,10 +180,15 @@ pub fn read_site_ca(path: &Path) -> io::Result<String> {
 }
 
 fn write_bundle(ca_file: &Path, bundle: &Path) -> io::Result<()> {
-    let system = SYSTEM_BUNDLES.iter().find_map(|path| fs::read_to_string(path).ok()).unwrap_or_default();
+    let system =
+        SYSTEM_BUNDLES.iter().find_map(|path| fs::read_to_string(path).ok()).unwrap_or_default();
     // Replacing it would take it from a phase that is being adopted.
     if !bundle.exists() {
-        replace(bundle, format!("{}\n{system}", read_site_ca(ca_file)?.trim_end()).as_bytes(), Survives::Crashes)?;
+        replace(
+            bundle,
+            format!("{}\n{system}", read_site_ca(ca_file)?.trim_end()).as_bytes(),
+            Survives::Crashes,
+        )?;
     }
     fs::set_permissions(bundle, fs::Permissions::from_mode(0o644))
 }

@@ -1,5 +1,5 @@
-//! One phase in its own container, through a shim that outlives the runner: started, or adopted after a restart. Must not know which
-//! phases there are nor what their ends mean.
+//! One phase in its own container, through a shim that outlives the runner: started, or adopted
+//! after a restart. Must not know which phases there are nor what their ends mean.
 
 use std::{
     collections::BTreeMap,
@@ -14,11 +14,16 @@ use super::{
     disk::reserve_reached,
     folder::Running,
     log::last_output,
-    phase_outcome::{EndedBy, PhaseInput, ended_well, exit_code, in_a_sentence, no_time_left, phase_outcome},
+    phase_outcome::{
+        EndedBy, PhaseInput, ended_well, exit_code, in_a_sentence, no_time_left, phase_outcome,
+    },
     run::{Run, Stop, lost},
 };
 use swell_model::{
-    build::{OUTPUT_BYTES_MAX, Phase, PhaseRecord, Resources, caps::BuildLimits, secrets::secrets_of_phase},
+    build::{
+        OUTPUT_BYTES_MAX, Phase, PhaseRecord, Resources, caps::BuildLimits,
+        secrets::secrets_of_phase,
+    },
     pipeline_file::PipelineFile,
     units::{ByteSize, Millis},
 };
@@ -26,8 +31,8 @@ use swell_sandbox::{
     cgroup::Limits,
     runtime::{self, ShimHandle, ShimStatus, is_disk_full},
     shim::{
-        BUILD_FOLDERS, Bind, ContainerSpec, DEFAULT_PATH, ExitRecord, Isolation, SECRETS_FOLDER, ShimSecrets, ShimSpec,
-        StopPolicy,
+        BUILD_FOLDERS, Bind, ContainerSpec, DEFAULT_PATH, ExitRecord, Isolation, SECRETS_FOLDER,
+        ShimSecrets, ShimSpec, StopPolicy,
     },
 };
 
@@ -60,7 +65,12 @@ impl Run {
         swell_system::crash::point("attempt::before_phase");
         let begun = self.begin(phase).await?;
         let granted = self.inner.options.caps.grant(file);
-        let input = PhaseInput { phase, script, memory: granted.resources.memory, timeout: granted.timeout };
+        let input = PhaseInput {
+            phase,
+            script,
+            memory: granted.resources.memory,
+            timeout: granted.timeout,
+        };
         let dir = match self.present_segment(phase) {
             Some(dir) => dir,
             None => {
@@ -109,7 +119,9 @@ impl Run {
             let output = self.run_blocking(move || last_output(&dir, OUTPUT_BYTES_MAX)).await?;
             (self.shortage(granted.disk, output.clone()).await?, output)
         };
-        if let Some(test) = file.test.as_ref().filter(|_| phase == Phase::Test && ended_by == EndedBy::Itself) {
+        if let Some(test) =
+            file.test.as_ref().filter(|_| phase == Phase::Test && ended_by == EndedBy::Itself)
+        {
             self.read_test_reports(&test.reports).await?;
         }
         match phase_outcome(input, &exit, ended_by, shortage, output) {
@@ -132,7 +144,12 @@ impl Run {
         dir.is_dir().then_some(dir)
     }
 
-    async fn start_or_adopt(&self, dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<Begun, Stop> {
+    async fn start_or_adopt(
+        &self,
+        dir: &Path,
+        spec: &ShimSpec,
+        secrets: &ShimSecrets,
+    ) -> Result<Begun, Stop> {
         if let Some(begun) = present(dir).await? {
             return Ok(begun);
         }
@@ -140,7 +157,8 @@ impl Run {
             Ok(shim) => return Ok(Begun::Runs(shim)),
             Err(error) => error,
         };
-        // The server before us may have died while it started this very shim; then that one has the folder's lock.
+        // The server before us may have died while it started this very shim; then that one has the
+        // folder's lock.
         let started = Instant::now();
         while dir.join("shim.lock").exists() && started.elapsed() < APPEAR_WITHIN {
             if let Some(begun) = present(dir).await? {
@@ -174,7 +192,9 @@ impl Run {
         };
         match ended {
             Ok(Some(exit)) => Ok((exit, ended_by)),
-            Ok(None) if ended_by == EndedBy::Cancel => Err(Stop::End(swell_model::build::AttemptEnd::Canceled)),
+            Ok(None) if ended_by == EndedBy::Cancel => {
+                Err(Stop::End(swell_model::build::AttemptEnd::Canceled))
+            }
             Ok(None) => Err(vanished(shim.dir()).await),
             Err(error) => Err(lost(format!("a container could not be watched: {}", chain(&error)))),
         }
@@ -221,21 +241,39 @@ impl Run {
         variables
     }
 
-    fn spec(&self, phase: Phase, script: &str, granted: BuildLimits, id_base: u32, env: BTreeMap<String, String>) -> ShimSpec {
+    fn spec(
+        &self,
+        phase: Phase,
+        script: &str,
+        granted: BuildLimits,
+        id_base: u32,
+        env: BTreeMap<String, String>,
+    ) -> ShimSpec {
         let caps = &self.inner.options.caps;
         let (workspace, out) = (self.folder.workspace(), self.folder.out());
         let (cwd, kind) = match self.inner.unisolated {
             Some(_) => (workspace, Isolation::Bare),
             None => {
                 let shared_limits = Some(group_limits(caps.total, caps.total_pids()));
-                let mut container =
-                    ContainerSpec { image: self.image_spec(), id_base, shared_limits, ..ContainerSpec::host(workspace) };
-                container.binds.push(Bind { source: out, destination: OUT.into(), read_only: false, owned_by_container: true });
+                let mut container = ContainerSpec {
+                    image: self.image_spec(),
+                    id_base,
+                    shared_limits,
+                    ..ContainerSpec::host(workspace)
+                };
+                container.binds.push(Bind {
+                    source: out,
+                    destination: OUT.into(),
+                    read_only: false,
+                    owned_by_container: true,
+                });
                 (WORKSPACE.into(), Isolation::Container(container))
             }
         };
-        // Other totals, another group: the kernel refuses some changes to one in which builds from before a restart run.
-        let all_builds = format!("{}-{}-{}", self.inner.tag, caps.total.cpu_millis, caps.total.memory.0);
+        // Other totals, another group: the kernel refuses some changes to one in which builds from
+        // before a restart run.
+        let all_builds =
+            format!("{}-{}-{}", self.inner.tag, caps.total.cpu_millis, caps.total.memory.0);
         let left = Millis(granted.timeout.0.saturating_sub(self.record.spent.0).max(1));
         let (build, attempt) = (self.job.build.id, self.job.attempt);
         ShimSpec {
@@ -259,7 +297,12 @@ impl Run {
 
 fn group_limits(resources: Resources, pids: u64) -> Limits {
     let cores = f64::from(resources.cpu_millis) / 1000.0;
-    Limits { memory_bytes: Some(resources.memory.0), cpu_cores: Some(cores), pids: Some(pids), nofile: None }
+    Limits {
+        memory_bytes: Some(resources.memory.0),
+        cpu_cores: Some(cores),
+        pids: Some(pids),
+        nofile: None,
+    }
 }
 
 /// Of a shim that could not say how its phase ended.
@@ -278,7 +321,9 @@ enum Begun {
 
 /// What is in a shim's folder already; `None` where nothing was started.
 async fn present(dir: &Path) -> Result<Option<Begun>, Stop> {
-    let failed = |error: runtime::RuntimeError| lost(format!("a container could not be taken over: {}", chain(&error)));
+    let failed = |error: runtime::RuntimeError| {
+        lost(format!("a container could not be taken over: {}", chain(&error)))
+    };
     match runtime::status(dir).await.map_err(failed)? {
         ShimStatus::NotStarted => Ok(None),
         // It may end at this very moment: then look again.

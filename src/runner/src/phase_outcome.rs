@@ -1,4 +1,5 @@
-//! What the end of a phase means: whose fault it was, in words, and what to do about it. Pure; must not know how phases run.
+//! What the end of a phase means: whose fault it was, in words, and what to do about it. Pure; must
+//! not know how phases run.
 
 use swell_model::{
     build::{AttemptEnd, BuildFailure, LossReason, OUTPUT_BYTES_MAX, Phase, caps::BuildLimits},
@@ -47,19 +48,32 @@ impl Shortage {
     /// The end of an attempt in which `writer` ran out of it.
     pub fn end(self, phase: Phase, writer: &str, output: String) -> AttemptEnd {
         let (reason, hint) = match self {
-            Self::RunnerDisk => return lost(format!("the runner's disk is full: {writer} ran out of space")),
-            Self::Disk(size) => (format!("{writer} ran out of disk: it needs more than the {size} of [build].disk"), DISK_HINT),
+            Self::RunnerDisk => {
+                return lost(format!("the runner's disk is full: {writer} ran out of space"));
+            }
+            Self::Disk(size) => (
+                format!("{writer} ran out of disk: it needs more than the {size} of [build].disk"),
+                DISK_HINT,
+            ),
             Self::Inodes(inodes) => (
-                format!("{writer} ran out of inodes: its disk holds {inodes} files, folders and links"),
+                format!(
+                    "{writer} ran out of inodes: its disk holds {inodes} files, folders and links"
+                ),
                 "make fewer files, or raise [build].disk: it has an inode for each 4KiB, up to the runner's `build_inodes_max`",
             ),
         };
-        AttemptEnd::Failed(BuildFailure { phase, reason, hint: hint.to_owned(), output: cut(output) })
+        AttemptEnd::Failed(BuildFailure {
+            phase,
+            reason,
+            hint: hint.to_owned(),
+            output: cut(output),
+        })
     }
 }
 
 /// The way out for a build that is too large for its disk.
-pub(super) const DISK_HINT: &str = "write less, or raise [build].disk, up to the runner's `build_disk_max`";
+pub(super) const DISK_HINT: &str =
+    "write less, or raise [build].disk, up to the runner's `build_disk_max`";
 
 /// A line of the log for each limit of which a build gets less than it asked.
 pub(super) fn capped(asked: BuildLimits, granted: BuildLimits) -> Vec<String> {
@@ -67,8 +81,11 @@ pub(super) fn capped(asked: BuildLimits, granted: BuildLimits) -> Vec<String> {
         let cpu = f64::from(resources.cpu_millis) / 1000.0;
         [cpu.to_string(), resources.memory.to_string(), disk.to_string(), timeout.to_string()]
     };
-    let limits = ["cpu", "memory", "disk", "timeout"].into_iter().zip(shown(asked)).zip(shown(granted));
-    let line = |((key, asked), granted)| format!("[build].{key} is {asked}, but this runner gives {granted} (`build_{key}_max`)");
+    let limits =
+        ["cpu", "memory", "disk", "timeout"].into_iter().zip(shown(asked)).zip(shown(granted));
+    let line = |((key, asked), granted)| {
+        format!("[build].{key} is {asked}, but this runner gives {granted} (`build_{key}_max`)")
+    };
     limits.filter(|((_, asked), granted)| asked != granted).map(line).collect()
 }
 
@@ -77,7 +94,8 @@ pub(super) fn ended_well(exit: &ExitRecord, ended_by: EndedBy) -> bool {
     matches!(ended_by, EndedBy::Itself | EndedBy::External) && exit.succeeded()
 }
 
-/// How the attempt ends for what became of a phase; `None` where it goes on. `output` are the phase's last words, where it did not.
+/// How the attempt ends for what became of a phase; `None` where it goes on. `output` are the
+/// phase's last words, where it did not.
 pub(super) fn phase_outcome(
     input: PhaseInput<'_>,
     exit: &ExitRecord,
@@ -92,12 +110,16 @@ pub(super) fn phase_outcome(
     if ended_by == EndedBy::Cancel {
         return Some(AttemptEnd::Canceled);
     }
-    let shortage = if ended_by == EndedBy::RunnerDisk { Some(Shortage::RunnerDisk) } else { shortage };
+    let shortage =
+        if ended_by == EndedBy::RunnerDisk { Some(Shortage::RunnerDisk) } else { shortage };
     if let Some(shortage) = shortage.filter(|_| !exit.oom_killed) {
         return Some(shortage.end(input.phase, &script, output));
     }
-    let besides =
-        if exit.ran_out_of_pids { "; it had run out of processes and threads (the runner's `build_pids_max`)" } else { "" };
+    let besides = if exit.ran_out_of_pids {
+        "; it had run out of processes and threads (the runner's `build_pids_max`)"
+    } else {
+        ""
+    };
     let failure = |reason: String, hint: &str| BuildFailure {
         phase: input.phase,
         reason: reason + besides,
@@ -105,16 +127,24 @@ pub(super) fn phase_outcome(
         output: cut(output),
     };
     if ended_by == EndedBy::External {
-        return Some(lost(format!("{script} was asked to end from outside, and {}", how_it_ended(&exit.outcome))));
+        return Some(lost(format!(
+            "{script} was asked to end from outside, and {}",
+            how_it_ended(&exit.outcome)
+        )));
     }
     if let Outcome::Failed(why) = &exit.outcome {
-        return Some(lost(format!("{script} could not be started: {}: {}; {}", why.what, why.why, why.way_out)));
+        return Some(lost(format!(
+            "{script} could not be started: {}: {}; {}",
+            why.what, why.why, why.way_out
+        )));
     }
     if exit.timed_out {
         return Some(AttemptEnd::TimedOut(failure(timed_out(input), TIMEOUT_HINT)));
     }
     if exit.oom_killed {
-        let peak = exit.memory_peak_bytes.map_or_else(String::new, |peak| format!(", peak {}", ByteSize(peak)));
+        let peak = exit
+            .memory_peak_bytes
+            .map_or_else(String::new, |peak| format!(", peak {}", ByteSize(peak)));
         let reason = format!("{script} was killed: out of memory (limit {}{peak})", input.memory);
         return Some(AttemptEnd::Failed(failure(
             reason,
@@ -127,7 +157,9 @@ pub(super) fn phase_outcome(
         }
         (Outcome::Signaled(_), _) => "the phase's last output says more",
         (_, Phase::Test) => "a test failed: the phase's last output says which",
-        _ => "the phase's last output says why; a build reaches only the hosts that [build].network lists",
+        _ => {
+            "the phase's last output says why; a build reaches only the hosts that [build].network lists"
+        }
     };
     Some(AttemptEnd::Failed(failure(format!("{script} {}", how_it_ended(&exit.outcome)), hint)))
 }
@@ -137,8 +169,7 @@ fn lost(reason: String) -> AttemptEnd {
     AttemptEnd::Lost(LossReason::Reported(reason))
 }
 
-const TIMEOUT_HINT: &str =
-    "make it faster, or raise [build].timeout, which is for all phases together, up to the runner's `build_timeout_max`";
+const TIMEOUT_HINT: &str = "make it faster, or raise [build].timeout, which is for all phases together, up to the runner's `build_timeout_max`";
 
 /// The end of an attempt that had no time left for a phase.
 pub(super) fn no_time_left(input: PhaseInput<'_>) -> AttemptEnd {
@@ -148,12 +179,24 @@ pub(super) fn no_time_left(input: PhaseInput<'_>) -> AttemptEnd {
 
 /// The end of an attempt whose sources took all of its time.
 pub(super) fn checkout_timed_out(timeout: Millis) -> AttemptEnd {
-    let (reason, hint) = (format!("the checkout was not done after the {timeout} of [build].timeout"), TIMEOUT_HINT.to_owned());
-    AttemptEnd::TimedOut(BuildFailure { phase: Phase::Checkout, reason, hint, output: String::new() })
+    let (reason, hint) = (
+        format!("the checkout was not done after the {timeout} of [build].timeout"),
+        TIMEOUT_HINT.to_owned(),
+    );
+    AttemptEnd::TimedOut(BuildFailure {
+        phase: Phase::Checkout,
+        reason,
+        hint,
+        output: String::new(),
+    })
 }
 
 fn timed_out(input: PhaseInput<'_>) -> String {
-    format!("{} was not done after the {} of [build].timeout", in_a_sentence(input.script), input.timeout)
+    format!(
+        "{} was not done after the {} of [build].timeout",
+        in_a_sentence(input.script),
+        input.timeout
+    )
 }
 
 fn how_it_ended(outcome: &Outcome) -> String {
@@ -178,7 +221,8 @@ pub(super) fn exit_code(outcome: &Outcome) -> Option<i32> {
 
 /// The script as it can be named: its first line that does something.
 pub(super) fn in_a_sentence(script: &str) -> String {
-    let mut lines = script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let mut lines =
+        script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let first = lines.next().unwrap_or_default();
     let is_cut = lines.next().is_some() || first.chars().count() > SCRIPT_CHARS_MAX;
     let shown: String = first.chars().take(SCRIPT_CHARS_MAX).collect();
@@ -239,23 +283,45 @@ mod tests {
         let two = exit(Outcome::Exited(2));
         assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Itself, None), "goes on");
         assert_eq!(reason(&two, EndedBy::Itself, None), "`make check` ended with exit code 2");
-        assert_eq!(reason(&exit(Outcome::Signaled(11)), EndedBy::Itself, None), "`make check` was killed by SIGSEGV");
+        assert_eq!(
+            reason(&exit(Outcome::Signaled(11)), EndedBy::Itself, None),
+            "`make check` was killed by SIGSEGV"
+        );
         let oom = ExitRecord { oom_killed: true, ..two.clone() };
         assert_eq!(
             reason(&oom, EndedBy::Itself, Some(Shortage::RunnerDisk)),
             "`make check` was killed: out of memory (limit 4.0GiB, peak 4.0GiB)".replace(".0", "")
         );
         let late = ExitRecord { timed_out: true, ..exit(Outcome::Signaled(9)) };
-        assert_eq!(reason(&late, EndedBy::Itself, None), "`make check` was not done after the 30m of [build].timeout");
-        assert!(reason(&two, EndedBy::Itself, Some(Shortage::RunnerDisk)).starts_with("lost: the runner's disk is full"));
+        assert_eq!(
+            reason(&late, EndedBy::Itself, None),
+            "`make check` was not done after the 30m of [build].timeout"
+        );
+        assert!(
+            reason(&two, EndedBy::Itself, Some(Shortage::RunnerDisk))
+                .starts_with("lost: the runner's disk is full")
+        );
         assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::Cancel, None), "Canceled");
         assert_eq!(reason(&exit(Outcome::Exited(0)), EndedBy::External, None), "goes on");
-        assert!(reason(&two, EndedBy::External, None).starts_with("lost: `make check` was asked to end from outside"));
-        assert!(reason(&two, EndedBy::Itself, Some(Shortage::Disk(ByteSize(1 << 30)))).contains("more than the 1GiB"));
-        assert!(reason(&two, EndedBy::RunnerDisk, None).starts_with("lost: the runner's disk is full"));
-        let failure = Failure { what: "create the container".into(), why: "no".into(), way_out: "doctor".into() };
         assert!(
-            reason(&exit(Outcome::Failed(failure)), EndedBy::Itself, None).starts_with("lost: `make check` could not be started")
+            reason(&two, EndedBy::External, None)
+                .starts_with("lost: `make check` was asked to end from outside")
+        );
+        assert!(
+            reason(&two, EndedBy::Itself, Some(Shortage::Disk(ByteSize(1 << 30))))
+                .contains("more than the 1GiB")
+        );
+        assert!(
+            reason(&two, EndedBy::RunnerDisk, None).starts_with("lost: the runner's disk is full")
+        );
+        let failure = Failure {
+            what: "create the container".into(),
+            why: "no".into(),
+            way_out: "doctor".into(),
+        };
+        assert!(
+            reason(&exit(Outcome::Failed(failure)), EndedBy::Itself, None)
+                .starts_with("lost: `make check` could not be started")
         );
     }
 

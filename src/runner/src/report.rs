@@ -1,5 +1,5 @@
-//! Sends the reports of one attempt in order, repeats them while no server leads, and does not hold up the phases meanwhile. Knows
-//! nothing of what the reports say.
+//! Sends the reports of one attempt in order, repeats them while no server leads, and does not hold
+//! up the phases meanwhile. Knows nothing of what the reports say.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +18,8 @@ const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(20), Duration::
 /// Time-out of one report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The most waiting reports, which is more than an attempt ever has: two for each phase, and three more.
+/// The most waiting reports, which is more than an attempt ever has: two for each phase, and three
+/// more.
 const WAITING_MAX: usize = 16;
 
 /// Progress of the reports.
@@ -60,7 +61,8 @@ impl Reporter {
         Self { queue, queued: 0, progress, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Queues a report, which is sent once the one before is answered. Waits while [`WAITING_MAX`] are queued.
+    /// Queues a report, which is sent once the one before is answered. Waits while [`WAITING_MAX`]
+    /// are queued.
     pub async fn report(&mut self, report: AttemptReport) {
         // The queue is closed only once the attempt is fenced, when its reports no longer matter.
         if self.queue.send(report).await.is_ok() {
@@ -68,7 +70,8 @@ impl Reporter {
         }
     }
 
-    /// Waits until every report is answered, at most for `max_wait`, and returns the answer to the last one.
+    /// Waits until every report is answered, at most for `max_wait`, and returns the answer to the
+    /// last one.
     pub async fn answer(&mut self, max_wait: Duration) -> ReportOutcome {
         self.answer_to(self.queued, max_wait).await
     }
@@ -79,7 +82,8 @@ impl Reporter {
     }
 
     async fn answer_to(&mut self, number: u64, max_wait: Duration) -> ReportOutcome {
-        let answered = self.progress.wait_for(|progress| progress.fenced || progress.answered >= number);
+        let answered =
+            self.progress.wait_for(|progress| progress.fenced || progress.answered >= number);
         match timeout(max_wait, answered).await {
             Ok(Ok(progress)) if progress.fenced => ReportOutcome::Fenced,
             Ok(Ok(progress)) if progress.refused => ReportOutcome::Refused,
@@ -109,7 +113,11 @@ async fn send_all(
         let answer = send(&*cluster, attempt, report).await;
         let fenced = answer == ReportOutcome::Fenced;
         progress.send_modify(|progress| {
-            *progress = ReporterState { answered: progress.answered + 1, fenced, refused: answer == ReportOutcome::Refused };
+            *progress = ReporterState {
+                answered: progress.answered + 1,
+                fenced,
+                refused: answer == ReportOutcome::Refused,
+            };
         });
         if fenced {
             return;
@@ -128,7 +136,9 @@ async fn send(cluster: &dyn Cluster, attempt: AttemptKey, report: AttemptReport)
                 tracing::warn!(build = %attempt.0, attempt = attempt.1, reason, "report of an attempt refused");
                 return ReportOutcome::Refused;
             }
-            Ok(Err(ClusterError::Unavailable(error))) => tracing::debug!(error, "failed to report an attempt, trying again"),
+            Ok(Err(ClusterError::Unavailable(error))) => {
+                tracing::debug!(error, "failed to report an attempt, trying again")
+            }
             Err(_) => tracing::debug!("no answer to the report of an attempt, trying again"),
         }
         sleep(pause).await;

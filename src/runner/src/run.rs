@@ -1,5 +1,5 @@
-//! An attempt from its beginning, or from where it stood, to its end: the order of things, and what is told to whom. What each phase does
-//! stands in `checkout`, `phase` and `upload`.
+//! An attempt from its beginning, or from where it stood, to its end: the order of things, and what
+//! is told to whom. What each phase does stands in `checkout`, `phase` and `upload`.
 
 use std::{
     fs::File,
@@ -34,7 +34,8 @@ use swell_model::{
 use swell_sandbox::shim::boot_id;
 use swell_system::files::failed;
 
-/// How long to wait for an answer of state before giving up until called again: longer than electing a leader takes.
+/// How long to wait for an answer of state before giving up until called again: longer than
+/// electing a leader takes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long storing the log may take, also while no server answers.
@@ -70,7 +71,8 @@ pub(super) struct Run {
     pub record: Record,
     pub log: LogWriter,
     pub secrets: AttemptSecrets,
-    /// Masks `secrets` in the runner's own messages, which may quote the build: the name of a file, say.
+    /// Masks `secrets` in the runner's own messages, which may quote the build: the name of a file,
+    /// say.
     pub scrubber: Scrubber,
     stopped: watch::Receiver<bool>,
     reporter: Reporter,
@@ -78,7 +80,12 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub fn new(inner: Arc<Inner>, job: AttemptJob, stopped: watch::Receiver<bool>, hold: Hold) -> Self {
+    pub fn new(
+        inner: Arc<Inner>,
+        job: AttemptJob,
+        stopped: watch::Receiver<bool>,
+        hold: Hold,
+    ) -> Self {
         let folder = inner.folder((job.build.id, job.attempt));
         let reporter = Reporter::start(inner.cluster.clone(), (job.build.id, job.attempt));
         let record = Record::new(&job.build, job.attempt);
@@ -186,8 +193,12 @@ impl Run {
     /// Says again what may not have been heard before a crash.
     async fn repeat_phases(&mut self) {
         let attempts = &self.job.build.attempts;
-        let known = attempts.iter().find(|known| known.number == self.job.attempt).map_or(&[][..], |known| &known.phases);
-        let unknown: Vec<_> = self.record.phases.iter().filter(|phase| !known.contains(phase)).cloned().collect();
+        let known = attempts
+            .iter()
+            .find(|known| known.number == self.job.attempt)
+            .map_or(&[][..], |known| &known.phases);
+        let unknown: Vec<_> =
+            self.record.phases.iter().filter(|phase| !known.contains(phase)).cloned().collect();
         for phase in unknown {
             self.say_phase(phase).await;
         }
@@ -201,7 +212,11 @@ impl Run {
         self.unpack_image().await?;
         let scripts = [
             (Phase::Build, file.build.run.as_deref(), None),
-            (Phase::Test, file.test.as_ref().map(|test| test.run.as_str()), file.test.as_ref().map(|test| &test.env)),
+            (
+                Phase::Test,
+                file.test.as_ref().map(|test| test.run.as_str()),
+                file.test.as_ref().map(|test| &test.env),
+            ),
             (
                 Phase::Package,
                 file.package.as_ref().map(|package| package.run.as_str()),
@@ -210,7 +225,9 @@ impl Run {
         ];
         for (phase, script, env) in scripts {
             match script {
-                Some(script) => self.run_phase(phase, script, env, &file, checkout.committed_at_s).await?,
+                Some(script) => {
+                    self.run_phase(phase, script, env, &file, checkout.committed_at_s).await?
+                }
                 None => self.skip_phase(phase).await?,
             }
         }
@@ -223,13 +240,20 @@ impl Run {
     async fn conclude(&mut self, stop: Stop) -> Result<Ending, Stop> {
         let Stop::End(mut end) = stop else { return Err(stop) };
         self.mask(&mut end);
-        let open = self.record.phases.iter().filter(|phase| phase.ended_at.is_none()).cloned().collect::<Vec<_>>();
+        let open = self
+            .record
+            .phases
+            .iter()
+            .filter(|phase| phase.ended_at.is_none())
+            .cloned()
+            .collect::<Vec<_>>();
         for phase in open {
             let ended = PhaseRecord { ended_at: Some(now()), ..phase };
             self.record.set_phase(ended.clone());
             self.say_phase(ended).await;
         }
-        let (phase, text) = last_line(&end, self.record.phases.last().map_or(Phase::Checkout, |phase| phase.phase));
+        let (phase, text) =
+            last_line(&end, self.record.phases.last().map_or(Phase::Checkout, |phase| phase.phase));
         if let Err(error) = self.log.line(phase, &text) {
             tracing::warn!(error = %chain(&error), "failed to write the last line of a build's log");
         }
@@ -254,7 +278,9 @@ impl Run {
             Ending::Succeeded { log, .. } | Ending::Ended { log, .. } => *log,
         };
         let report = match ending {
-            Ending::Succeeded { artifact, file, log } => AttemptReport::Succeeded { artifact, file, log },
+            Ending::Succeeded { artifact, file, log } => {
+                AttemptReport::Succeeded { artifact, file, log }
+            }
             Ending::Ended { end, log } => AttemptReport::Ended { end, log },
         };
         if self.record.facts != AttemptFacts::default() {
@@ -263,7 +289,8 @@ impl Run {
         self.reporter.report(report).await;
         let mut answer = self.reporter.answer(ANSWER_TIMEOUT).await;
         if answer == ReportOutcome::Refused {
-            let reason = "the server refused how the attempt ended; the runner's log says why".to_owned();
+            let reason =
+                "the server refused how the attempt ended; the runner's log says why".to_owned();
             let end = AttemptEnd::Lost(LossReason::Reported(reason));
             self.reporter.report(AttemptReport::Ended { end, log }).await;
             answer = self.reporter.answer(ANSWER_TIMEOUT).await;
@@ -273,16 +300,21 @@ impl Run {
             ReportOutcome::Applied => Ok(()),
             ReportOutcome::Fenced => Err(Stop::Fenced),
             ReportOutcome::Refused => Err(Stop::Later("state refuses how it ended".to_owned())),
-            ReportOutcome::Silence => Err(Stop::Later(format!("no answer within {ANSWER_TIMEOUT:?}"))),
+            ReportOutcome::Silence => {
+                Err(Stop::Later(format!("no answer within {ANSWER_TIMEOUT:?}")))
+            }
         }
     }
 
-    /// Until state has acknowledged that the attempt is this runner's: before that, nothing of the repository's is executed.
+    /// Until state has acknowledged that the attempt is this runner's: before that, nothing of the
+    /// repository's is executed.
     pub async fn acknowledged(&mut self) -> Result<(), Stop> {
         match self.reporter.first_answer(ANSWER_TIMEOUT).await {
             ReportOutcome::Applied | ReportOutcome::Refused => Ok(()),
             ReportOutcome::Fenced => Err(Stop::Fenced),
-            ReportOutcome::Silence => Err(Stop::Later(format!("no answer within {ANSWER_TIMEOUT:?}"))),
+            ReportOutcome::Silence => {
+                Err(Stop::Later(format!("no answer within {ANSWER_TIMEOUT:?}")))
+            }
         }
     }
 
@@ -313,7 +345,11 @@ impl Run {
             return Ok(());
         }
         let begun = new_phase(phase);
-        self.end_well(PhaseRecord { skipped: true, ended_at: Some(begun.started_at), ..begun }, Millis(0)).await
+        self.end_well(
+            PhaseRecord { skipped: true, ended_at: Some(begun.started_at), ..begun },
+            Millis(0),
+        )
+        .await
     }
 
     pub async fn say_phase(&mut self, phase: PhaseRecord) {
@@ -329,8 +365,12 @@ impl Run {
         Ok(self.log.line(phase, &self.scrubber.scrub_text(text))?)
     }
 
-    /// Blocking work, on a thread that may block. Nobody else works on this attempt before it has ended.
-    pub async fn run_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Stop> {
+    /// Blocking work, on a thread that may block. Nobody else works on this attempt before it has
+    /// ended.
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Stop> {
         let hold = self.hold.clone();
         let done = spawn_blocking(move || {
             let _held = hold;
@@ -373,11 +413,15 @@ impl Run {
     async fn store_log(&mut self) -> Option<Digest> {
         let (folder, path) = (self.folder.clone(), self.folder.part("log"));
         let to = path.clone();
-        let written = self.run_blocking(move || write_log(folder, &to).inspect_err(|_| remove_part(&to))).await;
+        let written = self
+            .run_blocking(move || write_log(folder, &to).inspect_err(|_| remove_part(&to)))
+            .await;
         let why = match written {
             Ok(Ok(digest)) => {
                 let stored =
-                    upload(&*self.inner.cluster, self.key(), UploadKind::Log, digest, |offset| stream_of_file(&path, offset));
+                    upload(&*self.inner.cluster, self.key(), UploadKind::Log, digest, |offset| {
+                        stream_of_file(&path, offset)
+                    });
                 match timeout(STORE_LOG_WITHIN, stored).await {
                     Ok(Ok(())) => return Some(digest),
                     Ok(Err(ClusterError::Fenced)) => return None,
@@ -416,13 +460,25 @@ fn write_log(folder: Folder, path: &std::path::Path) -> Result<Digest, FolderErr
             encoder.push(&chunk).map_err(failed)?;
         }
         if found != Found::More {
-            return encoder.finish().and_then(|mut file| file.flush()).and_then(|()| digest_of_file(path)).map_err(failed);
+            return encoder
+                .finish()
+                .and_then(|mut file| file.flush())
+                .and_then(|()| digest_of_file(path))
+                .map_err(failed);
         }
     }
 }
 
 pub(super) fn new_phase(phase: Phase) -> PhaseRecord {
-    PhaseRecord { phase, started_at: now(), ended_at: None, skipped: false, exit_code: None, memory_peak: None, cpu_time: None }
+    PhaseRecord {
+        phase,
+        started_at: now(),
+        ended_at: None,
+        skipped: false,
+        exit_code: None,
+        memory_peak: None,
+        cpu_time: None,
+    }
 }
 
 /// The log's last line, and in which phase.

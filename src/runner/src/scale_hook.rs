@@ -1,5 +1,5 @@
-//! Calls the operator's program when this runner's pool should grow, or this runner should leave it. Knows nothing of the queue, or of how
-//! machines come and go.
+//! Calls the operator's program when this runner's pool should grow, or this runner should leave
+//! it. Knows nothing of the queue, or of how machines come and go.
 
 use std::{io, path::PathBuf, process::Stdio, time::Duration};
 
@@ -18,10 +18,12 @@ use swell_model::build::messages::PoolAdvice;
 /// Time after which the program is killed with its children.
 const ENDS_WITHIN: Duration = Duration::from_secs(300);
 
-/// Time after which a size that the pool has not reached is asked for again. A larger one is asked for at once.
+/// Time after which a size that the pool has not reached is asked for again. A larger one is asked
+/// for at once.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
-/// Time for the scheduler to learn that this runner accepts no work, and for its last assignments to arrive.
+/// Time for the scheduler to learn that this runner accepts no work, and for its last assignments
+/// to arrive.
 const SETTLES_WITHIN: Duration = Duration::from_secs(2);
 
 /// Time after which a runner that was to be stopped and still runs accepts work again.
@@ -41,16 +43,22 @@ pub struct ScaleHook {
 /// Acts on the advice that answers each heartbeat. Never returns.
 pub(super) async fn follow_advice(hook: Option<ScaleHook>, connection: &Connection) {
     let Some(hook) = hook else { return std::future::pending().await };
-    let (mut advised, mut needed_at, mut asked) = (connection.advice.subscribe(), Instant::now(), (0, Instant::now()));
+    let (mut advised, mut needed_at, mut asked) =
+        (connection.advice.subscribe(), Instant::now(), (0, Instant::now()));
     while advised.changed().await.is_ok() {
         let advice = *advised.borrow_and_update();
         match advice {
-            // The machines of a launcher end by themselves, so the same size may need a new one at any time.
-            PoolAdvice::Grow(size) if hook.is_launcher || size > asked.0 || asked.1.elapsed() >= REPEAT_AFTER => {
+            // The machines of a launcher end by themselves, so the same size may need a new one at
+            // any time.
+            PoolAdvice::Grow(size)
+                if hook.is_launcher || size > asked.0 || asked.1.elapsed() >= REPEAT_AFTER =>
+            {
                 hook.call(&["grow", &size.to_string()]).await;
                 asked = (size, Instant::now());
             }
-            PoolAdvice::MayLeave if is_idle(connection) && needed_at.elapsed() < hook.idle => continue,
+            PoolAdvice::MayLeave if is_idle(connection) && needed_at.elapsed() < hook.idle => {
+                continue;
+            }
             PoolAdvice::MayLeave if is_idle(connection) => leave(&hook, connection).await,
             _ => {}
         }
@@ -81,7 +89,11 @@ impl ScaleHook {
 
     async fn run(&self, arguments: &[&str]) -> io::Result<()> {
         // It outlives the runner, which it may be stopping.
-        let mut child = Command::new(&self.program).args(arguments).stdin(Stdio::null()).process_group(0).spawn()?;
+        let mut child = Command::new(&self.program)
+            .args(arguments)
+            .stdin(Stdio::null())
+            .process_group(0)
+            .spawn()?;
         let Ok(status) = timeout(ENDS_WITHIN, child.wait()).await else {
             if let Some(group) = child.id() {
                 killpg(Pid::from_raw(group.cast_signed()), Signal::SIGKILL)?;

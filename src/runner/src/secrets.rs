@@ -1,5 +1,6 @@
-//! The secrets of an attempt: asked for before its first phase and again after a restart, kept only in memory, and given to the phases
-//! that name them. Must not know who may have which: the server decides that.
+//! The secrets of an attempt: asked for before its first phase and again after a restart, kept only
+//! in memory, and given to the phases that name them. Must not know who may have which: the server
+//! decides that.
 
 use std::time::Duration;
 
@@ -41,22 +42,34 @@ impl Run {
                 Ok(secrets) => break secrets,
                 Err(ClusterError::Fenced) => return Err(Stop::Fenced),
                 Err(ClusterError::Refused(reason)) => {
-                    let phase = self.record.phases.last().map_or(Phase::Checkout, |last| last.phase);
+                    let phase =
+                        self.record.phases.last().map_or(Phase::Checkout, |last| last.phase);
                     let pipeline = &self.job.build.pipeline;
-                    let hint =
-                        format!("an admin gives builds a secret with `swell secret set NAME --pipeline {pipeline} --builds`");
-                    return Err(Stop::End(AttemptEnd::Failed(BuildFailure { phase, reason, hint, output: String::new() })));
+                    let hint = format!(
+                        "an admin gives builds a secret with `swell secret set NAME --pipeline {pipeline} --builds`"
+                    );
+                    return Err(Stop::End(AttemptEnd::Failed(BuildFailure {
+                        phase,
+                        reason,
+                        hint,
+                        output: String::new(),
+                    })));
                 }
-                Err(error) if Instant::now() >= deadline => return Err(lost(format!("its secrets could not be read: {error}"))),
+                Err(error) if Instant::now() >= deadline => {
+                    return Err(lost(format!("its secrets could not be read: {error}")));
+                }
                 Err(_) => sleep(ASK_EVERY).await,
             }
         };
         let secrets = self.secrets.clone();
-        self.scrubber = self.run_blocking(move || Scrubber::new(secrets.into_values().map(|value| value.0))).await?;
+        self.scrubber = self
+            .run_blocking(move || Scrubber::new(secrets.into_values().map(|value| value.0)))
+            .await?;
         Ok(())
     }
 
-    /// Masks the reason of an end, which goes into state and events. A phase's output is masked already.
+    /// Masks the reason of an end, which goes into state and events. A phase's output is masked
+    /// already.
     pub(super) fn mask(&self, end: &mut AttemptEnd) {
         if let AttemptEnd::Failed(BuildFailure { reason, .. })
         | AttemptEnd::TimedOut(BuildFailure { reason, .. })
@@ -66,7 +79,8 @@ impl Run {
         }
     }
 
-    /// Files of the secrets in `names`. The others are masked too, since an earlier phase may have left them in the workspace.
+    /// Files of the secrets in `names`. The others are masked too, since an earlier phase may have
+    /// left them in the workspace.
     pub(super) fn shim_secrets(&self, names: &[String]) -> ShimSecrets {
         let mut secrets = ShimSecrets::default();
         for (name, value) in &self.secrets {

@@ -1,4 +1,5 @@
-//! A whole runner: its attempts, what keeps them in step with its assignments, and its session. Knows nothing of flags or signals.
+//! A whole runner: its attempts, what keeps them in step with its assignments, and its session.
+//! Knows nothing of flags or signals.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,8 +45,9 @@ pub enum RunnerError {
     Token(SessionError),
 }
 
-/// Runs what the servers assign until `stop`. Phases go on in their shims afterwards, and the next start adopts them. A runner
-/// for one build also ends when it is revoked, and leaves no phase running.
+/// Runs what the servers assign until `stop`. Phases go on in their shims afterwards, and the next
+/// start adopts them. A runner for one build also ends when it is revoked, and leaves no phase
+/// running.
 ///
 /// # Errors
 /// As [`Attempts::open`], and when a server refuses the token.
@@ -57,12 +59,25 @@ pub async fn run(
 ) -> Result<(), RunnerError> {
     let Membership { servers, resources, scale_hook, is_once } = membership;
     let is_launcher = scale_hook.as_ref().is_some_and(|hook| hook.is_launcher);
-    let info = RunnerInfo { resources, arch: std::env::consts::ARCH.to_owned(), is_pooled: scale_hook.is_some(), is_launcher };
+    let info = RunnerInfo {
+        resources,
+        arch: std::env::consts::ARCH.to_owned(),
+        is_pooled: scale_hook.is_some(),
+        is_launcher,
+    };
     let client = Arc::new(ApiClient::new(servers)?);
     let attempts = Attempts::open(options, mirrors, client.clone()).await?;
     let (assignments, status) = (watch::Sender::new(None), watch::Sender::new(None));
     let (advice, is_leaving) = Default::default();
-    let connection = Connection { client, info, advice, is_leaving, logs: Arc::new(attempts.clone()), assignments, status };
+    let connection = Connection {
+        client,
+        info,
+        advice,
+        is_leaving,
+        logs: Arc::new(attempts.clone()),
+        assignments,
+        status,
+    };
     let tasks = TaskTracker::new();
     let ended = tokio::select! {
         () = stop.cancelled() => Ok(()),
@@ -70,7 +85,8 @@ pub async fn run(
         () = scale_hook::follow_advice(scale_hook, &connection) => Ok(()),
         () = keep_converging(&attempts, &connection, &tasks) => Ok(()),
     };
-    // They are aborted by now. One that outlived this would take the errors of a runtime that shuts down for the loss of its attempt.
+    // They are aborted by now. One that outlived this would take the errors of a runtime that shuts
+    // down for the loss of its attempt.
     tasks.close();
     tasks.wait().await;
     if is_once {
@@ -82,9 +98,20 @@ pub async fn run(
     ended
 }
 
-async fn keep_converging(attempts: &Attempts, Connection { client, assignments, status, .. }: &Connection, tasks: &TaskTracker) {
-    let start =
-        || tasks.spawn(converge(attempts.clone(), Arc::clone(client), assignments.subscribe(), status.clone(), tasks.clone()));
+async fn keep_converging(
+    attempts: &Attempts,
+    Connection { client, assignments, status, .. }: &Connection,
+    tasks: &TaskTracker,
+) {
+    let start = || {
+        tasks.spawn(converge(
+            attempts.clone(),
+            Arc::clone(client),
+            assignments.subscribe(),
+            status.clone(),
+            tasks.clone(),
+        ))
+    };
     while let Err(error) = AbortOnDropHandle::new(start()).await {
         tracing::error!(%error, "runner failed, adopting its attempts again");
         tokio::time::sleep(RESTART_AFTER).await;

@@ -1,5 +1,5 @@
-//! The runner's session with one of the servers: passes assignments on, sends heartbeats, serves live logs. Attempts go on without one.
-//! Must not know how they run.
+//! The runner's session with one of the servers: passes assignments on, sends heartbeats, serves
+//! live logs. Attempts go on without one. Must not know how they run.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -12,14 +12,18 @@ use super::{client::ApiClient, log_readers::LogReaders};
 use swell_model::{
     build::{
         assignment::Assignment,
-        messages::{PoolAdvice, RUNNER_HEARTBEAT_EVERY, RunnerInfo, RunnerRefusal, RunnerStatus, RunnerToServer, ServerToRunner},
+        messages::{
+            PoolAdvice, RUNNER_HEARTBEAT_EVERY, RunnerInfo, RunnerRefusal, RunnerStatus,
+            RunnerToServer, ServerToRunner,
+        },
     },
     interfaces::LogSource,
     wire::{PROTOCOL_VERSION, Refusal},
 };
 use swell_session::{Client, Session, SessionError, refusal_text};
 
-/// First and longest pause between two tries. The longest is well within the grace that a restarted server gives.
+/// First and longest pause between two tries. The longest is well within the grace that a restarted
+/// server gives.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 type RunnerSession = Session<ServerToRunner, RunnerToServer>;
@@ -29,7 +33,9 @@ type RunnerSession = Session<ServerToRunner, RunnerToServer>;
 enum SessionEnd {
     #[error(transparent)]
     Session(#[from] SessionError),
-    #[error("the server refused this runner: another one of its name is connected; give each runner a name of its own")]
+    #[error(
+        "the server refused this runner: another one of its name is connected; give each runner a name of its own"
+    )]
     NameInUse,
     #[error("the server refused this runner: {}", refusal_text(&Refusal::Version { server: *.0 }, "runner"))]
     Version(u16),
@@ -51,8 +57,9 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Keeps a session with one of the servers. Fails when one refuses the token. If the runner `is_once`, this returns when the
-    /// servers that had accepted it refuse it, which they do from the end of its attempt.
+    /// Keeps a session with one of the servers. Fails when one refuses the token. If the runner
+    /// `is_once`, this returns when the servers that had accepted it refuse it, which they do from
+    /// the end of its attempt.
     pub async fn keep(&self, is_once: bool) -> Result<(), SessionError> {
         let mut pause = RETRY_AFTER.0;
         loop {
@@ -66,7 +73,11 @@ impl Connection {
             if let SessionEnd::Session(error @ SessionError::Token { .. }) = error {
                 return Err(error);
             }
-            pause = if began.elapsed() > RETRY_AFTER.1 { RETRY_AFTER.0 } else { (pause * 2).min(RETRY_AFTER.1) };
+            pause = if began.elapsed() > RETRY_AFTER.1 {
+                RETRY_AFTER.0
+            } else {
+                (pause * 2).min(RETRY_AFTER.1)
+            };
             let wait = pause.mul_f64(0.5 + fastrand::f64() / 2.0);
             tracing::warn!(%error, retry_in_ms = wait.as_millis() as u64, "no session, keeping builds running");
             sleep(wait).await;
@@ -99,17 +110,22 @@ impl Connection {
     /// Opens a session and passes its first assignments on.
     async fn open(&self) -> Result<RunnerSession, SessionEnd> {
         let mut session: RunnerSession = self.client.servers.connect(&Client::RUNNER).await?;
-        session.send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, info: self.info.clone() }).await?;
+        session
+            .send(&RunnerToServer::Hello { version: PROTOCOL_VERSION, info: self.info.clone() })
+            .await?;
         let frame = session.receive().await?;
         let server = session.server();
         let assigned = match session.decode(&frame)? {
             ServerToRunner::Assignments(assigned) => assigned,
             ServerToRunner::Refused(RunnerRefusal::NameInUse) => return Err(SessionEnd::NameInUse),
-            ServerToRunner::Refused(RunnerRefusal::Version { server }) => return Err(SessionEnd::Version(server)),
+            ServerToRunner::Refused(RunnerRefusal::Version { server }) => {
+                return Err(SessionEnd::Version(server));
+            }
             _ => return Err(unexpected(server, "the session does not begin with assignments")),
         };
         tracing::info!(%server, attempts = assigned.len(), "runner is ready");
-        // At once: a heartbeat without what was assigned in the runner's absence would lose those attempts.
+        // At once: a heartbeat without what was assigned in the runner's absence would lose those
+        // attempts.
         self.assignments.send_modify(|assignments| {
             *assignments = Some(assigned);
             self.status.send_replace(None);
@@ -117,9 +133,16 @@ impl Connection {
         Ok(session)
     }
 
-    fn handle(&self, server: &str, message: ServerToRunner, readers: &mut LogReaders) -> Result<(), SessionEnd> {
+    fn handle(
+        &self,
+        server: &str,
+        message: ServerToRunner,
+        readers: &mut LogReaders,
+    ) -> Result<(), SessionEnd> {
         match message {
-            ServerToRunner::Assignments(assigned) => drop(self.assignments.send_replace(Some(assigned))),
+            ServerToRunner::Assignments(assigned) => {
+                drop(self.assignments.send_replace(Some(assigned)))
+            }
             ServerToRunner::Heartbeat => {}
             ServerToRunner::Pool(advice) => self.advice.send_modify(|last| *last = advice),
             ServerToRunner::ReadLog { reader, attempt, start } => {
@@ -128,7 +151,9 @@ impl Connection {
                 }
             }
             ServerToRunner::CloseLog { reader } => readers.close(reader),
-            ServerToRunner::Refused(_) => return Err(unexpected(server, "it refuses a session that is open")),
+            ServerToRunner::Refused(_) => {
+                return Err(unexpected(server, "it refuses a session that is open"));
+            }
         }
         Ok(())
     }

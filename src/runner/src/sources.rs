@@ -1,5 +1,5 @@
-//! Lays out all sources of an attempt: its commit, submodules and LFS files, each under the same rules. Must not know what bounds their
-//! space and time.
+//! Lays out all sources of an attempt: its commit, submodules and LFS files, each under the same
+//! rules. Must not know what bounds their space and time.
 
 use std::{
     path::{Path, PathBuf},
@@ -46,13 +46,16 @@ impl Tree {
     ) -> Result<Self, Stop> {
         let is_hosted = source.token.is_some();
         let mirror = mirrors.of(&source.url, source.token).await.map_err(stop_for)?;
-        fetch_source(max_wait, || mirror.fetch_commit(&commit)).await.map_err(|error| match error {
-            // The runner's token is at fault, not the pipeline: another runner may build it.
-            GitError::Denied { .. } if is_hosted => {
-                stop_for(GitError::Failed { what: "fetching".into(), detail: "the server refused the runner's token".into() })
-            }
-            error => stop_for(error),
-        })?;
+        fetch_source(max_wait, || mirror.fetch_commit(&commit)).await.map_err(
+            |error| match error {
+                // The runner's token is at fault, not the pipeline: another runner may build it.
+                GitError::Denied { .. } if is_hosted => stop_for(GitError::Failed {
+                    what: "fetching".into(),
+                    detail: "the server refused the runner's token".into(),
+                }),
+                error => stop_for(error),
+            },
+        )?;
         Ok(Self { mirror, address: source.url.parse().ok().filter(|_| !is_hosted), commit, folder })
     }
 }
@@ -63,32 +66,45 @@ impl Run {
         if self.job.access.logins.is_empty() {
             return Ok(self.inner.mirrors.clone());
         }
-        match fetch_logins(&*self.inner.cluster, self.key(), self.inner.options.fetch_timeout).await {
+        match fetch_logins(&*self.inner.cluster, self.key(), self.inner.options.fetch_timeout).await
+        {
             Ok(logins) => self.inner.mirrors.with_logins(logins).map_err(stop_for),
             Err(ClusterError::Fenced) => Err(Stop::Fenced),
-            Err(ClusterError::Refused(why)) => {
-                Err(failed(why, "allow the secret of the login with `swell secret set NAME --pipeline PIPELINE --host HOST`"))
-            }
+            Err(ClusterError::Refused(why)) => Err(failed(
+                why,
+                "allow the secret of the login with `swell secret set NAME --pipeline PIPELINE --host HOST`",
+            )),
             Err(error) => Err(lost(format!("failed to get the pipeline's logins: {error}"))),
         }
     }
 
     /// Checks `root` out, with all that it names.
-    pub(super) async fn lay_out(&self, mirrors: &Mirrors, root: Tree, with_history: bool) -> Result<Checkout, Stop> {
+    pub(super) async fn lay_out(
+        &self,
+        mirrors: &Mirrors,
+        root: Tree,
+        with_history: bool,
+    ) -> Result<Checkout, Stop> {
         let checkout = root.mirror.checkout(&root.commit, &root.folder).await.map_err(stop_for)?;
         if with_history {
             root.mirror.add_history(&root.commit, &root.folder).await.map_err(stop_for)?;
         }
         // A stranger chose these addresses.
-        let mirrors = &if self.job.build.is_of_fork() { mirrors.anonymous() } else { mirrors.clone() };
+        let mirrors =
+            &if self.job.build.is_of_fork() { mirrors.anonymous() } else { mirrors.clone() };
         let (mut parents, mut count, mut bytes) = (vec![root], 0, 0);
         while let Some(parent) = parents.pop() {
-            self.fill_lfs_files(mirrors, &parent).await.map_err(|stop| self.blame(&parent.folder, LFS_HINT, stop))?;
+            self.fill_lfs_files(mirrors, &parent)
+                .await
+                .map_err(|stop| self.blame(&parent.folder, LFS_HINT, stop))?;
             let submodules = parent.mirror.submodules(&parent.commit, &parent.folder).await;
-            let submodules = submodules.map_err(|error| self.blame(&parent.folder, SUBMODULE_HINT, stop_for(error)))?;
+            let submodules = submodules
+                .map_err(|error| self.blame(&parent.folder, SUBMODULE_HINT, stop_for(error)))?;
             count += submodules.len();
             if count > SUBMODULES_MAX {
-                let reason = format!("the commit has more than {SUBMODULES_MAX} submodules, nested ones included");
+                let reason = format!(
+                    "the commit has more than {SUBMODULES_MAX} submodules, nested ones included"
+                );
                 return Err(failed(reason, "leave some out with `update = none` in .gitmodules"));
             }
             for submodule in submodules {
@@ -102,10 +118,17 @@ impl Run {
         Ok(checkout)
     }
 
-    async fn add_submodule(&self, mirrors: &Mirrors, parent: &Tree, submodule: Submodule) -> Result<Tree, Stop> {
-        let source =
-            self.source_named(parent, &submodule.url).map_err(|error| failed(format!("`url`: {error}"), SUBMODULE_HINT))?;
-        let (folder, max_wait) = (parent.folder.join(submodule.path), self.inner.options.fetch_timeout);
+    async fn add_submodule(
+        &self,
+        mirrors: &Mirrors,
+        parent: &Tree,
+        submodule: Submodule,
+    ) -> Result<Tree, Stop> {
+        let source = self
+            .source_named(parent, &submodule.url)
+            .map_err(|error| failed(format!("`url`: {error}"), SUBMODULE_HINT))?;
+        let (folder, max_wait) =
+            (parent.folder.join(submodule.path), self.inner.options.fetch_timeout);
         let tree = Tree::fetch(mirrors, source, submodule.commit, folder, max_wait).await?;
         tree.mirror.checkout_submodule(&tree.commit, &tree.folder).await.map_err(stop_for)?;
         Ok(tree)
@@ -116,29 +139,46 @@ impl Run {
             return Ok(());
         }
         let max_wait = self.inner.options.fetch_timeout;
-        let Some(url) = tree.mirror.lfs_url(&tree.commit, &tree.folder).await.map_err(stop_for)? else {
-            return fetch_source(max_wait, || tree.mirror.fill_lfs_files(&tree.folder, false)).await.map_err(stop_for);
+        let Some(url) = tree.mirror.lfs_url(&tree.commit, &tree.folder).await.map_err(stop_for)?
+        else {
+            return fetch_source(max_wait, || tree.mirror.fill_lfs_files(&tree.folder, false))
+                .await
+                .map_err(stop_for);
         };
-        let source = self.source_named(tree, &url).map_err(|error| failed(format!("`lfs.url`: {error}"), LFS_HINT))?;
+        let source = self
+            .source_named(tree, &url)
+            .map_err(|error| failed(format!("`lfs.url`: {error}"), LFS_HINT))?;
         let mirror = mirrors.of(&source.url, source.token).await.map_err(stop_for)?;
         fetch_source(max_wait, || mirror.fill_lfs_files(&tree.folder, true)).await.map_err(stop_for)
     }
 
     fn source_named(&self, parent: &Tree, url: &str) -> Result<GitSource, SubmoduleError> {
-        Ok(match named_source(url, parent.address.as_ref(), &self.job.access, self.job.build.is_of_fork())? {
-            Source::Remote(url) => GitSource { url, token: None },
-            // Only a hosted repository names one, so the attempt's own source is at the relay.
-            Source::Hosted(name) => {
-                let (relay, _) = self.job.source.url.rsplit_once('/').unwrap_or_default();
-                GitSource { url: format!("{relay}/{name}.git"), token: self.job.source.token.clone() }
-            }
-        })
+        Ok(
+            match named_source(
+                url,
+                parent.address.as_ref(),
+                &self.job.access,
+                self.job.build.is_of_fork(),
+            )? {
+                Source::Remote(url) => GitSource { url, token: None },
+                // Only a hosted repository names one, so the attempt's own source is at the relay.
+                Source::Hosted(name) => {
+                    let (relay, _) = self.job.source.url.rsplit_once('/').unwrap_or_default();
+                    GitSource {
+                        url: format!("{relay}/{name}.git"),
+                        token: self.job.source.token.clone(),
+                    }
+                }
+            },
+        )
     }
 
-    /// Names the submodule at `folder` in `stop`, unless that is the workspace, and gives it `hint`.
+    /// Names the submodule at `folder` in `stop`, unless that is the workspace, and gives it
+    /// `hint`.
     fn blame(&self, folder: &Path, hint: &str, stop: Stop) -> Stop {
         let path = folder.strip_prefix(self.folder.workspace()).unwrap_or(folder).to_string_lossy();
-        let about = if path.is_empty() { String::new() } else { format!("submodule `{path:.200}`: ") };
+        let about =
+            if path.is_empty() { String::new() } else { format!("submodule `{path:.200}`: ") };
         match stop {
             Stop::End(AttemptEnd::Failed(failure)) => failed(about + &failure.reason, hint),
             Stop::End(AttemptEnd::Lost(LossReason::Reported(why))) => lost(about + &why),
@@ -149,21 +189,33 @@ impl Run {
 
 /// Ends the build in its checkout.
 pub(super) fn failed(reason: String, hint: &str) -> Stop {
-    Stop::End(AttemptEnd::Failed(BuildFailure { phase: Phase::Checkout, reason, hint: hint.to_owned(), output: String::new() }))
+    Stop::End(AttemptEnd::Failed(BuildFailure {
+        phase: Phase::Checkout,
+        reason,
+        hint: hint.to_owned(),
+        output: String::new(),
+    }))
 }
 
-/// Whose fault it is: what nobody can build however often it is tried has failed, the rest may work on another runner or later.
+/// Whose fault it is: what nobody can build however often it is tried has failed, the rest may work
+/// on another runner or later.
 pub(super) fn stop_for(error: GitError) -> Stop {
     let hint = match &error {
-        GitError::RefNotFound { .. } => "push the commit again, or build another one: `swell build PIPELINE --ref BRANCH`",
+        GitError::RefNotFound { .. } => {
+            "push the commit again, or build another one: `swell build PIPELINE --ref BRANCH`"
+        }
         GitError::PathNotFound { .. } => {
             "add the file and push again, or register the pipeline with the right path: `swell pipeline create`"
         }
         GitError::NoRepository { .. } | GitError::Invalid { .. } | GitError::Address(_) => {
             "register the pipeline with the right address: `swell pipeline create`"
         }
-        GitError::Denied { .. } => "check the pipeline's login with its host keys, or the runner's `[[git.credential]]`",
-        GitError::NotAllowed { .. } => "the runner needs the same `[git]` as the server; ask its operator",
+        GitError::Denied { .. } => {
+            "check the pipeline's login with its host keys, or the runner's `[[git.credential]]`"
+        }
+        GitError::NotAllowed { .. } => {
+            "the runner needs the same `[git]` as the server; ask its operator"
+        }
         GitError::TooLarge { .. } => "make it smaller and push again",
         GitError::Lfs { .. } => LFS_HINT,
         GitError::Unusable(_) => SUBMODULE_HINT,
@@ -181,7 +233,10 @@ mod tests {
         let url = || "https://h/x.git".to_owned();
         let is_lost = |error| matches!(stop_for(error), Stop::End(AttemptEnd::Lost(_)));
         assert!(is_lost(GitError::Unreachable { url: url(), detail: String::new() }));
-        assert!(is_lost(GitError::Failed { what: "fetching".into(), detail: "the sky fell".into() }));
+        assert!(is_lost(GitError::Failed {
+            what: "fetching".into(),
+            detail: "the sky fell".into()
+        }));
         assert!(!is_lost(GitError::NoRepository { url: url(), detail: String::new() }));
         assert!(!is_lost(GitError::RefNotFound { reference: "1234".into(), url: url() }));
     }

@@ -1,5 +1,5 @@
-//! Collects the reports that `[test]` left in the workspace, whether it passed or not. No report fails a build: the log says what was
-//! wrong with it. Must not know their format.
+//! Collects the reports that `[test]` left in the workspace, whether it passed or not. No report
+//! fails a build: the log says what was wrong with it. Must not know their format.
 
 use std::{
     fs,
@@ -28,7 +28,8 @@ use swell_model::{
     units::ByteSize,
 };
 
-/// The largest report, and the most of all together. Each counts as a block at least, which bounds their number.
+/// The largest report, and the most of all together. Each counts as a block at least, which bounds
+/// their number.
 const REPORT_MAX: ByteSize = ByteSize(32 << 20);
 const ALL_REPORTS_MAX: ByteSize = ByteSize(256 << 20);
 const BLOCK_BYTES: u64 = 4096;
@@ -42,20 +43,24 @@ const GLOB_BYTES_MAX: usize = 256;
 /// The most lines of the log about reports that were not read.
 const REMARKS_MAX: usize = 5;
 
-/// Time to find and read all reports. The build chose the globs and the names, and none of its limits holds for this work.
+/// Time to find and read all reports. The build chose the globs and the names, and none of its
+/// limits holds for this work.
 const COLLECT_WITHIN: Duration = Duration::from_secs(2 * 60);
 
 const STORE_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 impl Run {
-    /// Reads the reports that match `globs` and records their results, unless that was done before. No process of the build may live:
-    /// it could put a link in the place of a file.
+    /// Reads the reports that match `globs` and records their results, unless that was done before.
+    /// No process of the build may live: it could put a link in the place of a file.
     pub(super) async fn read_test_reports(&mut self, globs: &[String]) -> Result<(), Stop> {
         if globs.is_empty() || self.record.facts.tests.is_some() {
             return Ok(());
         }
-        let (workspace, globs, scrubber) = (self.folder.workspace(), globs.to_vec(), self.scrubber.clone());
-        let work = self.run_blocking(move || collect(&workspace, &globs, &scrubber, Instant::now() + COLLECT_WITHIN));
+        let (workspace, globs, scrubber) =
+            (self.folder.workspace(), globs.to_vec(), self.scrubber.clone());
+        let work = self.run_blocking(move || {
+            collect(&workspace, &globs, &scrubber, Instant::now() + COLLECT_WITHIN)
+        });
         let (Results { mut summary, failures }, remarks) = self.unless_stopped(work).await??;
         let TestSummary { passed, failed, skipped, .. } = summary;
         let mut counts = format!("tests: {passed} passed, {failed} failed, {skipped} skipped");
@@ -71,8 +76,14 @@ impl Run {
     async fn store_failures(&self, failures: &[FailedTest]) -> Option<Digest> {
         let bytes = rmp_serde::to_vec_named(failures).ok()?;
         let digest = Digest::of(&bytes);
-        let open = |offset: u64| Ok(stream_of(bytes.get(offset as usize..).unwrap_or_default().to_vec()));
-        let error = match timeout(STORE_WITHIN, upload(&*self.inner.cluster, self.key(), UploadKind::Tests, digest, open)).await {
+        let open =
+            |offset: u64| Ok(stream_of(bytes.get(offset as usize..).unwrap_or_default().to_vec()));
+        let error = match timeout(
+            STORE_WITHIN,
+            upload(&*self.inner.cluster, self.key(), UploadKind::Tests, digest, open),
+        )
+        .await
+        {
             Ok(Ok(())) => return Some(digest),
             Ok(Err(error)) => error.to_string(),
             Err(elapsed) => elapsed.to_string(),
@@ -83,36 +94,64 @@ impl Run {
 }
 
 /// The results of all reports, and lines for the log. Follows no link and opens only plain files.
-fn collect(workspace: &Path, globs: &[String], scrubber: &Scrubber, deadline: Instant) -> (Results, Vec<String>) {
+fn collect(
+    workspace: &Path,
+    globs: &[String],
+    scrubber: &Scrubber,
+    deadline: Instant,
+) -> (Results, Vec<String>) {
     let (mut results, mut remarks, mut left) = (Results::default(), Vec::new(), ALL_REPORTS_MAX.0);
     let globs: Vec<&str> = globs.iter().map(|glob| glob.trim_start_matches("./")).collect();
     let wanted = match compile(&globs) {
         Ok(wanted) => wanted,
-        Err(why) => return (results, vec![format!("no test report was read: {why}; correct [test].reports")]),
+        Err(why) => {
+            return (
+                results,
+                vec![format!("no test report was read: {why}; correct [test].reports")],
+            );
+        }
     };
-    let relative = |entry: &DirEntry| entry.path().strip_prefix(workspace).unwrap_or(entry.path()).to_string_lossy().into_owned();
+    let relative = |entry: &DirEntry| {
+        entry.path().strip_prefix(workspace).unwrap_or(entry.path()).to_string_lossy().into_owned()
+    };
     // Keeps the search out of folders such as `node_modules`.
-    let beginnings: Vec<&str> = globs.iter().filter_map(|glob| glob.split(['*', '?', '[', '{', '\\']).next()).collect();
-    let may_match =
-        |path: String| beginnings.iter().any(|beginning| path.starts_with(*beginning) || beginning.starts_with(&path));
-    let entries = WalkDir::new(workspace).max_depth(DEPTH_MAX).into_iter().filter_entry(|entry| may_match(relative(entry)));
+    let beginnings: Vec<&str> =
+        globs.iter().filter_map(|glob| glob.split(['*', '?', '[', '{', '\\']).next()).collect();
+    let may_match = |path: String| {
+        beginnings
+            .iter()
+            .any(|beginning| path.starts_with(*beginning) || beginning.starts_with(&path))
+    };
+    let entries = WalkDir::new(workspace)
+        .max_depth(DEPTH_MAX)
+        .into_iter()
+        .filter_entry(|entry| may_match(relative(entry)));
     for entry in entries.flatten() {
         if Instant::now() >= deadline {
-            remarks.push("the search for test reports took too long and was ended; narrow [test].reports".to_owned());
+            remarks.push(
+                "the search for test reports took too long and was ended; narrow [test].reports"
+                    .to_owned(),
+            );
             break;
         }
         if entry.file_type().is_dir() || !wanted.is_match(relative(&entry)) {
             continue;
         }
-        let read = read_file(&entry, &mut left).and_then(|xml| results.read(&xml, scrubber).map_err(|error| error.to_string()));
+        let read = read_file(&entry, &mut left)
+            .and_then(|xml| results.read(&xml, scrubber).map_err(|error| error.to_string()));
         let Err(why) = read else { continue };
         results.summary.unread_reports += 1;
         if remarks.len() < REMARKS_MAX {
-            remarks.push(format!("failed to read the test report {:?}: {why}", scrubber.scrub_text(&relative(&entry))));
+            remarks.push(format!(
+                "failed to read the test report {:?}: {why}",
+                scrubber.scrub_text(&relative(&entry))
+            ));
         }
     }
     if left == ALL_REPORTS_MAX.0 && remarks.is_empty() {
-        remarks.push("no file matches [test].reports; its globs are relative to the workspace".to_owned());
+        remarks.push(
+            "no file matches [test].reports; its globs are relative to the workspace".to_owned(),
+        );
     }
     (results, remarks)
 }
@@ -123,14 +162,21 @@ fn compile(globs: &[&str]) -> Result<GlobSet, String> {
         if glob.len() > GLOB_BYTES_MAX {
             return Err(format!("a glob is longer than {GLOB_BYTES_MAX} bytes"));
         }
-        set.add(GlobBuilder::new(glob).literal_separator(true).build().map_err(|error| error.to_string())?);
+        set.add(
+            GlobBuilder::new(glob)
+                .literal_separator(true)
+                .build()
+                .map_err(|error| error.to_string())?,
+        );
     }
     set.build().map_err(|error| error.to_string())
 }
 
 /// Reads a report and takes its size from `left`.
 fn read_file(entry: &DirEntry, left: &mut u64) -> Result<Vec<u8>, String> {
-    let metadata = entry.metadata().map_err(|error| error.io_error().map(ToString::to_string).unwrap_or_default())?;
+    let metadata = entry
+        .metadata()
+        .map_err(|error| error.io_error().map(ToString::to_string).unwrap_or_default())?;
     if !metadata.is_file() {
         return Err("it is a link or a special file".to_owned());
     }
@@ -138,7 +184,8 @@ fn read_file(entry: &DirEntry, left: &mut u64) -> Result<Vec<u8>, String> {
         return Err(format!("it is larger than {REPORT_MAX}"));
     }
     let rest = left.checked_sub(metadata.len().max(BLOCK_BYTES));
-    *left = rest.ok_or_else(|| format!("all reports together are larger than {ALL_REPORTS_MAX}"))?;
+    *left =
+        rest.ok_or_else(|| format!("all reports together are larger than {ALL_REPORTS_MAX}"))?;
     fs::read(entry.path()).map_err(|error| error.to_string())
 }
 
@@ -151,8 +198,14 @@ mod tests {
     fn search_for_reports_ends_at_its_deadline_and_says_so() {
         let workspace = tempfile::tempdir().unwrap();
         fs::write(workspace.path().join("a.xml"), "<testsuite><testcase/></testsuite>").unwrap();
-        let within =
-            |time: Duration| collect(workspace.path(), &["*.xml".to_owned()], &Scrubber::default(), Instant::now() + time);
+        let within = |time: Duration| {
+            collect(
+                workspace.path(),
+                &["*.xml".to_owned()],
+                &Scrubber::default(),
+                Instant::now() + time,
+            )
+        };
         assert_eq!(within(COLLECT_WITHIN).0.summary.passed, 1);
         let (results, remarks) = within(Duration::ZERO);
         assert!(results.summary.passed == 0 && remarks[0].contains("took too long"), "{remarks:?}");

@@ -1,5 +1,5 @@
-//! Bytes between an attempt and the cluster or a forge, repeated while nobody answers: a server that restarts costs no attempt. Knows
-//! nothing of what the bytes are.
+//! Bytes between an attempt and the cluster or a forge, repeated while nobody answers: a server
+//! that restarts costs no attempt. Knows nothing of what the bytes are.
 
 use std::{
     fs::File,
@@ -27,10 +27,12 @@ const READ_BYTES: usize = 256 << 10;
 /// First and longest pause before a transfer is repeated.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// How long a runner repeats a fetch from a server or a forge. Little is lost with an attempt that has not begun.
+/// How long a runner repeats a fetch from a server or a forge. Little is lost with an attempt that
+/// has not begun.
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Uploads what `open` yields from a given byte on, until it is stored or refused. The caller bounds the time.
+/// Uploads what `open` yields from a given byte on, until it is stored or refused. The caller
+/// bounds the time.
 pub(super) async fn upload(
     cluster: &dyn Cluster,
     attempt: AttemptKey,
@@ -40,7 +42,9 @@ pub(super) async fn upload(
 ) -> Result<(), ClusterError> {
     let (mut pause, mut offset) = (RETRY_AFTER.0, 0);
     loop {
-        let content = open(offset).map_err(|error| ClusterError::Refused(format!("failed to open it on the runner: {error}")))?;
+        let content = open(offset).map_err(|error| {
+            ClusterError::Refused(format!("failed to open it on the runner: {error}"))
+        })?;
         match cluster.upload(attempt, kind, digest, offset, content).await {
             Err(ClusterError::Unavailable(error)) => {
                 tracing::warn!(build = %attempt.0, kind = kind.name(), error, "failed to upload, trying again");
@@ -53,7 +57,10 @@ pub(super) async fn upload(
 }
 
 /// Runs `fetch`, again for `max_wait` while its source is away or busy.
-pub(super) async fn fetch_source<F>(max_wait: Duration, fetch: impl Fn() -> F) -> Result<(), GitError>
+pub(super) async fn fetch_source<F>(
+    max_wait: Duration,
+    fetch: impl Fn() -> F,
+) -> Result<(), GitError>
 where
     F: Future<Output = Result<(), GitError>>,
 {
@@ -78,7 +85,9 @@ pub(super) async fn fetch_logins(
     let (deadline, mut pause) = (Instant::now() + max_wait, RETRY_AFTER.0);
     loop {
         match cluster.logins(attempt).await {
-            Err(ClusterError::Unavailable(_)) if Instant::now() < deadline => back_off(&mut pause).await,
+            Err(ClusterError::Unavailable(_)) if Instant::now() < deadline => {
+                back_off(&mut pause).await
+            }
             done => return done,
         }
     }

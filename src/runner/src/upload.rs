@@ -1,5 +1,5 @@
-//! The last phase: what is under `$OUT` becomes an artifact in the content store, with its manifest. Repeating it changes nothing: content
-//! has one name.
+//! The last phase: what is under `$OUT` becomes an artifact in the content store, with its
+//! manifest. Repeating it changes nothing: content has one name.
 
 use std::{
     fs::File,
@@ -37,14 +37,16 @@ use swell_model::{
     units::{ByteSize, Millis, Timestamp},
 };
 
-/// Packing and storing may take so long even where the phases before left less of the attempt's time.
+/// Packing and storing may take so long even where the phases before left less of the attempt's
+/// time.
 const UPLOAD_WITHIN_MIN: Duration = Duration::from_secs(5 * 60);
 
 /// Names of a bill of materials under `$OUT`; the first that exists counts.
 const SBOM_NAMES: [&str; 2] = ["sbom.cdx.json", "sbom.spdx.json"];
 
 impl Run {
-    /// Packs and stores, unless that was done before. The server checks that it is still there when the attempt ends.
+    /// Packs and stores, unless that was done before. The server checks that it is still there when
+    /// the attempt ends.
     pub(super) async fn upload(&mut self, committed_at_s: u64) -> Result<StoredArtifact, Stop> {
         if let Some(stored) = self.record.artifact.clone() {
             return Ok(stored);
@@ -52,56 +54,94 @@ impl Run {
         let Some(file) = self.record.checkout.as_ref().map(|checkout| checkout.file.clone()) else {
             return Err(lost("the record of the checkout is missing"));
         };
-        let left = Millis(self.inner.options.caps.grant(&file).timeout.0.saturating_sub(self.record.spent.0))
-            .as_duration()
-            .max(UPLOAD_WITHIN_MIN);
+        let left = Millis(
+            self.inner.options.caps.grant(&file).timeout.0.saturating_sub(self.record.spent.0),
+        )
+        .as_duration()
+        .max(UPLOAD_WITHIN_MIN);
         let within = timeout(left, self.pack_and_store(&file, committed_at_s));
         match within.await {
             Ok(stored) => stored,
-            Err(_) => Err(lost(format!("storing the artifact took longer than {}", Millis(left.as_millis() as u64)))),
+            Err(_) => Err(lost(format!(
+                "storing the artifact took longer than {}",
+                Millis(left.as_millis() as u64)
+            ))),
         }
     }
 
-    async fn store(&self, kind: UploadKind, digest: Digest, open: impl Fn(u64) -> io::Result<ByteStream>) -> Result<(), Stop> {
+    async fn store(
+        &self,
+        kind: UploadKind,
+        digest: Digest,
+        open: impl Fn(u64) -> io::Result<ByteStream>,
+    ) -> Result<(), Stop> {
         // It makes no release, and strangers are not to fill the content store.
         if self.job.build.is_of_fork() {
             return Ok(());
         }
-        self.unless_stopped(upload(&*self.inner.cluster, self.key(), kind, digest, open)).await?.map_err(|error| match error {
-            ClusterError::Fenced => Stop::Fenced,
-            error => lost(format!("the {} could not be stored: {error}", kind.name())),
-        })
+        self.unless_stopped(upload(&*self.inner.cluster, self.key(), kind, digest, open))
+            .await?
+            .map_err(|error| match error {
+                ClusterError::Fenced => Stop::Fenced,
+                error => lost(format!("the {} could not be stored: {error}", kind.name())),
+            })
     }
 
-    async fn pack_and_store(&mut self, file: &PipelineFile, committed_at_s: u64) -> Result<StoredArtifact, Stop> {
+    async fn pack_and_store(
+        &mut self,
+        file: &PipelineFile,
+        committed_at_s: u64,
+    ) -> Result<StoredArtifact, Stop> {
         if file.package.is_none() {
-            // An artifact is never empty. An earlier phase may have put a link there, which is not followed.
+            // An artifact is never empty. An earlier phase may have put a link there, which is not
+            // followed.
             let path = self.folder.out().join(IMAGES_ONLY_FILE);
             self.run_blocking(move || drop(std::fs::File::create_new(path))).await?;
         }
         self.acknowledged().await?;
-        let mut begun = self.record.phase(Phase::Upload).cloned().unwrap_or_else(|| new_phase(Phase::Upload));
-        // Before state is told that the phase began: an artifact that cannot be is the fault of [package].
+        let mut begun =
+            self.record.phase(Phase::Upload).cloned().unwrap_or_else(|| new_phase(Phase::Upload));
+        // Before state is told that the phase began: an artifact that cannot be is the fault of
+        // [package].
         let packed = self.pack(committed_at_s, self.inner.options.caps.grant(file).disk).await?;
         let out = self.folder.out();
-        self.record.facts.sbom =
-            self.run_blocking(move || sbom(&out)).await?.map_err(|error| lost(format!("the runner's disk: {error}")))?;
+        self.record.facts.sbom = self
+            .run_blocking(move || sbom(&out))
+            .await?
+            .map_err(|error| lost(format!("the runner's disk: {error}")))?;
         self.check_disk().await?;
         swell_system::crash::point("attempt::packed");
         if self.record.phase(Phase::Upload).is_none() {
             begun = self.begin(Phase::Upload).await?;
-            let files = if packed.files == 1 { "1 file".to_owned() } else { format!("{} files", packed.files) };
-            self.line(Phase::Upload, &format!("packed {files}, {}, {}", ByteSize(packed.size), packed.digest))?;
+            let files = if packed.files == 1 {
+                "1 file".to_owned()
+            } else {
+                format!("{} files", packed.files)
+            };
+            self.line(
+                Phase::Upload,
+                &format!("packed {files}, {}, {}", ByteSize(packed.size), packed.digest),
+            )?;
         }
         let archive = self.folder.part("artifact");
-        self.store(UploadKind::Artifact, packed.digest, |offset| stream_of_file(&archive, offset)).await?;
+        self.store(UploadKind::Artifact, packed.digest, |offset| stream_of_file(&archive, offset))
+            .await?;
         swell_system::crash::point("attempt::artifact_stored");
-        let (digest, size, unpacked_size) = (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
+        let (digest, size, unpacked_size) =
+            (packed.digest, ByteSize(packed.size), ByteSize(packed.unpacked_size));
         let manifest = self.store_manifest(packed, file, begun.started_at).await?;
         swell_system::crash::point("attempt::manifest_stored");
-        let fate = if self.job.build.is_of_fork() { "not stored, since it is a fork's" } else { "stored" };
+        let fate =
+            if self.job.build.is_of_fork() { "not stored, since it is a fork's" } else { "stored" };
         self.line(Phase::Upload, &format!("{fate}; the build is done"))?;
-        let stored = StoredArtifact { digest, size, unpacked_size, manifest, lost_manifest: None, provenance: None };
+        let stored = StoredArtifact {
+            digest,
+            size,
+            unpacked_size,
+            manifest,
+            lost_manifest: None,
+            provenance: None,
+        };
         self.record.artifact = Some(stored.clone());
         let ended_at = now();
         let took = ended_at.since(begun.started_at);
@@ -119,7 +159,12 @@ impl Run {
         self.unless_stopped(work).await??.map_err(not_packed)
     }
 
-    async fn store_manifest(&self, packed: Packed, file: &PipelineFile, created_at: Timestamp) -> Result<Digest, Stop> {
+    async fn store_manifest(
+        &self,
+        packed: Packed,
+        file: &PipelineFile,
+        created_at: Timestamp,
+    ) -> Result<Digest, Stop> {
         let host_fingerprint = match file.build.image {
             Image::Host => Some(self.run_blocking(host::fingerprint).await?),
             Image::Oci(_) => None,
@@ -143,17 +188,27 @@ impl Run {
     }
 }
 
-fn pack(out: &Path, archive: &Path, committed_at_s: u64, disk: ByteSize, canceled: Arc<AtomicBool>) -> Result<Packed, PackError> {
+fn pack(
+    out: &Path,
+    archive: &Path,
+    committed_at_s: u64,
+    disk: ByteSize,
+    canceled: Arc<AtomicBool>,
+) -> Result<Packed, PackError> {
     let file = File::create(archive).map_err(PackError::Write)?;
     let writer = CancelableWrite { out: BufWriter::with_capacity(1 << 20, file), canceled };
     // Holes take no space here, but time to pack, and space on every target.
     pack::pack_at_most(out, writer, PackOptions { mtime_secs: committed_at_s }, disk.0)
 }
 
-/// Hashes the bill of materials under `$OUT`. A link is none: it could lead to a file of this machine.
+/// Hashes the bill of materials under `$OUT`. A link is none: it could lead to a file of this
+/// machine.
 fn sbom(out: &Path) -> io::Result<Option<Digest>> {
     let mut paths = SBOM_NAMES.iter().map(|name| out.join(name));
-    paths.find(|path| path.symlink_metadata().is_ok_and(|found| found.is_file())).map(|path| digest_of_file(&path)).transpose()
+    paths
+        .find(|path| path.symlink_metadata().is_ok_and(|found| found.is_file()))
+        .map(|path| digest_of_file(&path))
+        .transpose()
 }
 
 struct CancelOnDrop(Arc<AtomicBool>);
@@ -182,18 +237,33 @@ impl<W: Write> Write for CancelableWrite<W> {
     }
 }
 
-/// What lies under `$OUT` is the package phase's; that it cannot be read or written is the runner's.
+/// What lies under `$OUT` is the package phase's; that it cannot be read or written is the
+/// runner's.
 fn not_packed(error: PackError) -> Stop {
     let hint = match &error {
-        PackError::Read { .. } | PackError::Write(_) => return lost(format!("the runner's disk: {}", chain(&error))),
+        PackError::Read { .. } | PackError::Write(_) => {
+            return lost(format!("the runner's disk: {}", chain(&error)));
+        }
         PackError::Empty(_) => {
-            let reason = "[package] left nothing under $OUT, so there is nothing to deploy".to_owned();
-            let hint = "let [package].run put files under $OUT, such as `make install prefix=$OUT`".to_owned();
-            return Stop::End(AttemptEnd::Failed(BuildFailure { phase: Phase::Package, reason, hint, output: String::new() }));
+            let reason =
+                "[package] left nothing under $OUT, so there is nothing to deploy".to_owned();
+            let hint = "let [package].run put files under $OUT, such as `make install prefix=$OUT`"
+                .to_owned();
+            return Stop::End(AttemptEnd::Failed(BuildFailure {
+                phase: Phase::Package,
+                reason,
+                hint,
+                output: String::new(),
+            }));
         }
         PackError::TooLong { .. } => super::phase_outcome::DISK_HINT,
         _ => "change what [package].run leaves under $OUT",
     };
     let (reason, hint) = (chain(&error), hint.to_owned());
-    Stop::End(AttemptEnd::Failed(BuildFailure { phase: Phase::Package, reason, hint, output: String::new() }))
+    Stop::End(AttemptEnd::Failed(BuildFailure {
+        phase: Phase::Package,
+        reason,
+        hint,
+        output: String::new(),
+    }))
 }

@@ -1,5 +1,6 @@
-//! Control groups: a named group in every hierarchy this machine has, its limits, its figures, and killing all that is in it.
-//! Version 1, hybrid (version 1 controllers beside an empty version 2 tree) and pure version 2. Must not know what runs inside.
+//! Control groups: a named group in every hierarchy this machine has, its limits, its figures, and
+//! killing all that is in it. Version 1, hybrid (version 1 controllers beside an empty version 2
+//! tree) and pure version 2. Must not know what runs inside.
 //!
 //! Source of the file formats: the kernel's Documentation/admin-guide/cgroup-v1 and cgroup-v2.rst.
 
@@ -31,16 +32,22 @@ pub enum CgroupError {
     #[error("failed to look for control groups in /proc/self/mountinfo")]
     Mounts(#[source] io::Error),
     /// Nothing is mounted.
-    #[error("no control groups are mounted on this machine; mount /sys/fs/cgroup, or run without isolation in `swell dev`")]
+    #[error(
+        "no control groups are mounted on this machine; mount /sys/fs/cgroup, or run without isolation in `swell dev`"
+    )]
     NotMounted,
     /// A limit was asked for whose controller is absent.
-    #[error("the `{0}` controller of control groups is not available here; enable it in the kernel, or leave out that limit")]
+    #[error(
+        "the `{0}` controller of control groups is not available here; enable it in the kernel, or leave out that limit"
+    )]
     NoController(&'static str),
     /// A file operation failed.
     #[error("{0}; running as root in a writable control group tree is required")]
     File(#[from] FileError),
     /// A group that should be ours alone has processes already.
-    #[error("control group {path} is in use by {count} processes; reap what ran in it, or name another")]
+    #[error(
+        "control group {path} is in use by {count} processes; reap what ran in it, or name another"
+    )]
     InUse {
         /// Path of the group below the control group tree.
         path: String,
@@ -48,7 +55,9 @@ pub enum CgroupError {
         count: usize,
     },
     /// Processes remain although they were killed.
-    #[error("{count} processes in control group {path} do not die; they probably hang in a system call (a dead network disk?)")]
+    #[error(
+        "{count} processes in control group {path} do not die; they probably hang in a system call (a dead network disk?)"
+    )]
     Undead {
         /// Path of the group below the control group tree.
         path: String,
@@ -71,11 +80,13 @@ pub struct Limits {
     pub nofile: Option<u64>,
 }
 
-/// The window over which a share of processor time is enforced, in microseconds: the kernel's default.
+/// The window over which a share of processor time is enforced, in microseconds: the kernel's
+/// default.
 pub const CPU_PERIOD_US: u64 = 100_000;
 
 impl Limits {
-    /// The processor quota in microseconds of each [`CPU_PERIOD_US`]; the kernel accepts no less than 1,000.
+    /// The processor quota in microseconds of each [`CPU_PERIOD_US`]; the kernel accepts no less
+    /// than 1,000.
     pub fn cpu_quota_us(&self) -> Option<u64> {
         self.cpu_cores.map(|cores| ((cores * CPU_PERIOD_US as f64) as u64).max(1000))
     }
@@ -94,8 +105,10 @@ pub struct Usage {
     pub refused_forks: u64,
 }
 
-/// Version 1 controllers that a group of ours joins. The list is that of libcontainer, so that both name the same folders.
-const V1_CONTROLLERS: [&str; 7] = ["cpu", "cpuacct", "memory", "pids", "freezer", "devices", "blkio"];
+/// Version 1 controllers that a group of ours joins. The list is that of libcontainer, so that both
+/// name the same folders.
+const V1_CONTROLLERS: [&str; 7] =
+    ["cpu", "cpuacct", "memory", "pids", "freezer", "devices", "blkio"];
 /// Those that only libcontainer joins. Made and removed with the rest.
 const V1_CONTAINERS_ONLY: [&str; 5] = ["cpuset", "hugetlb", "net_cls", "net_prio", "perf_event"];
 const V2_CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
@@ -124,13 +137,15 @@ impl Hierarchies {
             let Some(point) = mount.split(' ').nth(4) else { continue };
             let mut fields = filesystem.split(' ');
             match fields.next() {
-                // As libcontainer decides. Some programs mount a controller of version 1 elsewhere, such as `net_cls`.
+                // As libcontainer decides. Some programs mount a controller of version 1 elsewhere,
+                // such as `net_cls`.
                 Some("cgroup2") if point == "/sys/fs/cgroup" => return Ok(Self::V2(point.into())),
                 Some("cgroup2") => v2 = v2.or_else(|| Some(PathBuf::from(point))),
                 Some("cgroup") => {
                     let options = fields.nth(1).unwrap_or_default();
                     for controller in V1_CONTROLLERS.iter().chain(&V1_CONTAINERS_ONLY) {
-                        let known = v1.iter().any(|(name, _): &(String, PathBuf)| name == controller);
+                        let known =
+                            v1.iter().any(|(name, _): &(String, PathBuf)| name == controller);
                         if !known && options.split(',').any(|option| option == *controller) {
                             v1.push(((*controller).to_owned(), PathBuf::from(point)));
                         }
@@ -182,7 +197,10 @@ impl Cgroup {
         match &self.hierarchies {
             Hierarchies::V2(_) => "version 2".to_owned(),
             Hierarchies::V1(mounts) => {
-                let names = mounts.iter().map(|(name, _)| name.as_str()).filter(|name| V1_CONTROLLERS.contains(name));
+                let names = mounts
+                    .iter()
+                    .map(|(name, _)| name.as_str())
+                    .filter(|name| V1_CONTROLLERS.contains(name));
                 format!("version 1 with {}", names.collect::<Vec<_>>().join(", "))
             }
         }
@@ -212,7 +230,8 @@ impl Cgroup {
 
     /// Creates the group in every hierarchy. Already there is fine.
     pub fn create(&self) -> Result<(), CgroupError> {
-        // All of them: libcontainer would not survive another shim's removing a common parent at the same moment.
+        // All of them: libcontainer would not survive another shim's removing a common parent at
+        // the same moment.
         for dir in self.all_dirs() {
             create_dir_against_removers(&dir).map_err(failed("create", &dir))?;
         }
@@ -269,15 +288,19 @@ impl Cgroup {
         for dir in self.all_dirs() {
             for dir in tree(&dir) {
                 let text = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
-                // A process outside our own pid namespace shows as 0, which would mean ourselves to kill(2).
-                pids.extend(text.lines().filter_map(|line| line.parse().ok()).filter(|pid: &i32| *pid > 0));
+                // A process outside our own pid namespace shows as 0, which would mean ourselves to
+                // kill(2).
+                pids.extend(
+                    text.lines().filter_map(|line| line.parse().ok()).filter(|pid: &i32| *pid > 0),
+                );
             }
         }
         pids
     }
 
-    /// Kills everything in the group with SIGKILL and waits until it is empty, at most `max_wait`. A group that does not
-    /// exist is empty. Processes that the caller must reap count as gone once they are zombies outside the group.
+    /// Kills everything in the group with SIGKILL and waits until it is empty, at most `max_wait`.
+    /// A group that does not exist is empty. Processes that the caller must reap count as gone once
+    /// they are zombies outside the group.
     pub fn kill_all(&self, max_wait: Duration) -> Result<(), CgroupError> {
         let started = Instant::now();
         let mut pause = Duration::from_millis(1);
@@ -295,7 +318,8 @@ impl Cgroup {
         }
     }
 
-    /// Kills each process once. On version 1 they are frozen meanwhile, so that none escapes by a fork.
+    /// Kills each process once. On version 1 they are frozen meanwhile, so that none escapes by a
+    /// fork.
     fn kill_once(&self, pids: &BTreeSet<i32>) {
         let signal_all = |pids: &BTreeSet<i32>| {
             for pid in pids {
@@ -331,7 +355,11 @@ impl Cgroup {
             let text = fs::read_to_string(path).ok()?;
             text.lines().find_map(|line| line.strip_prefix(key)?.trim().parse::<u64>().ok())
         };
-        let refused_forks = self.dir_of("pids").ok().and_then(|dir| field(dir.join("pids.events"), "max ")).unwrap_or(0);
+        let refused_forks = self
+            .dir_of("pids")
+            .ok()
+            .and_then(|dir| field(dir.join("pids.events"), "max "))
+            .unwrap_or(0);
         match &self.hierarchies {
             Hierarchies::V2(point) => {
                 let dir = point.join(&self.path);
@@ -344,9 +372,11 @@ impl Cgroup {
             }
             Hierarchies::V1(_) => {
                 let memory = self.dir_of("memory").ok();
-                let peak = memory.as_ref().and_then(|dir| number(dir.join("memory.max_usage_in_bytes")));
+                let peak =
+                    memory.as_ref().and_then(|dir| number(dir.join("memory.max_usage_in_bytes")));
                 let oom = memory.and_then(|dir| field(dir.join("memory.oom_control"), "oom_kill "));
-                let cpu = self.dir_of("cpuacct").ok().and_then(|dir| number(dir.join("cpuacct.usage")));
+                let cpu =
+                    self.dir_of("cpuacct").ok().and_then(|dir| number(dir.join("cpuacct.usage")));
                 Usage {
                     memory_peak_bytes: peak,
                     cpu_ms: cpu.map(|ns| ns / 1_000_000),
@@ -380,7 +410,8 @@ impl Cgroup {
     }
 }
 
-/// `dir` and all folders below it, parents first. Groups are shallow: ours have no children unless a service made some.
+/// `dir` and all folders below it, parents first. Groups are shallow: ours have no children unless
+/// a service made some.
 fn tree(dir: &Path) -> Vec<PathBuf> {
     let Ok(metadata) = dir.metadata() else { return Vec::new() };
     let mut found = vec![dir.to_owned()];
@@ -391,7 +422,9 @@ fn tree(dir: &Path) -> Vec<PathBuf> {
     let mut next = 0;
     while next < found.len() {
         let children = fs::read_dir(&found[next]).into_iter().flatten().flatten();
-        let children = children.filter(|child| child.file_type().is_ok_and(|kind| kind.is_dir())).map(|child| child.path());
+        let children = children
+            .filter(|child| child.file_type().is_ok_and(|kind| kind.is_dir()))
+            .map(|child| child.path());
         let children = children.collect::<Vec<_>>();
         found.extend(children);
         next += 1;
@@ -399,14 +432,18 @@ fn tree(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Another shim may remove the common parent between our creating it and our creating the child, or between `create_dir_all` finding that
-/// it exists and finding that it is a folder: try again.
+/// Another shim may remove the common parent between our creating it and our creating the child, or
+/// between `create_dir_all` finding that it exists and finding that it is a folder: try again.
 fn create_dir_against_removers(dir: &Path) -> io::Result<()> {
     let mut last = Ok(());
     for _ in 0..20 {
         last = fs::create_dir_all(dir);
         match &last {
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists) => {}
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists
+                ) => {}
             _ => return last,
         }
     }
@@ -419,7 +456,10 @@ fn remove_dir_when_idle(dir: &Path) -> io::Result<()> {
     loop {
         match fs::remove_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) if error.raw_os_error() == Some(libc::EBUSY) && started.elapsed() < Duration::from_secs(2) => {
+            Err(error)
+                if error.raw_os_error() == Some(libc::EBUSY)
+                    && started.elapsed() < Duration::from_secs(2) =>
+            {
                 std::thread::sleep(Duration::from_millis(5));
             }
             result => return result,
@@ -430,7 +470,9 @@ fn remove_dir_when_idle(dir: &Path) -> io::Result<()> {
 /// Best effort: a controller that cannot be enabled shows itself when its limit is set.
 fn enable_v2_controllers(parent: &Path) {
     for controller in V2_CONTROLLERS {
-        if let Err(error) = fs::write(parent.join("cgroup.subtree_control"), format!("+{controller}")) {
+        if let Err(error) =
+            fs::write(parent.join("cgroup.subtree_control"), format!("+{controller}"))
+        {
             tracing::debug!(parent = %parent.display(), controller, %error, "failed to enable a controller");
         }
     }
@@ -440,7 +482,8 @@ fn write(path: &Path, value: impl ToString) -> Result<(), CgroupError> {
     Ok(fs::write(path, value.to_string()).map_err(failed("write", path))?)
 }
 
-/// For files that exist only where swap accounting is on. Writing a missing one fails with EACCES, as an attempt to create it.
+/// For files that exist only where swap accounting is on. Writing a missing one fails with EACCES,
+/// as an attempt to create it.
 fn write_if_there(path: &Path, value: u64) -> Result<(), CgroupError> {
     if path.exists() { write(path, value) } else { Ok(()) }
 }

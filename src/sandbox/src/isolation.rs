@@ -1,5 +1,5 @@
-//! What this machine and this user allow: whether builds and instances can be isolated, why not, and what to change.
-//! Looks and tries; changes nothing. For `swell doctor` and `swell dev`.
+//! What this machine and this user allow: whether builds and instances can be isolated, why not,
+//! and what to change. Looks and tries; changes nothing. For `swell doctor` and `swell dev`.
 
 use std::{
     fs, io,
@@ -56,10 +56,21 @@ pub struct IsolationReport {
 
 /// Looks at this machine. Takes some ten milliseconds and blocks: not on an async task.
 pub fn probe() -> IsolationReport {
-    let checks =
-        vec![root(), user_namespaces(), cgroups(), limits(), seccomp(), read_only_mounts(), port_rules(), volumes(), overlay()];
+    let checks = vec![
+        root(),
+        user_namespaces(),
+        cgroups(),
+        limits(),
+        seccomp(),
+        read_only_mounts(),
+        port_rules(),
+        volumes(),
+        overlay(),
+    ];
     let failed = checks.iter().find(|check| check.required && !check.ok);
-    let level = failed.map_or(Level::Full, |check| Level::None { why: format!("{}: {}", check.name, check.reason) });
+    let level = failed.map_or(Level::Full, |check| Level::None {
+        why: format!("{}: {}", check.name, check.reason),
+    });
     IsolationReport { checks, level }
 }
 
@@ -69,15 +80,26 @@ fn root() -> Check {
         name: "root",
         ok,
         required: true,
-        reason: if ok { "running as root".to_owned() } else { format!("running as user {}", geteuid()) },
-        fix: (!ok).then(|| "run the runner and the agent as root: they give their rights up for what they run".to_owned()),
+        reason: if ok {
+            "running as root".to_owned()
+        } else {
+            format!("running as user {}", geteuid())
+        },
+        fix: (!ok).then(|| {
+            "run the runner and the agent as root: they give their rights up for what they run"
+                .to_owned()
+        }),
     }
 }
 
 fn user_namespaces() -> Check {
-    let flags = CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWNET;
+    let flags = CloneFlags::CLONE_NEWUSER
+        | CloneFlags::CLONE_NEWNS
+        | CloneFlags::CLONE_NEWPID
+        | CloneFlags::CLONE_NEWNET;
     let tried = try_in_child(move || unshare(flags).map_err(io::Error::from));
-    let setting = |path: &str| fs::read_to_string(path).ok().and_then(|text| text.trim().parse::<u64>().ok());
+    let setting =
+        |path: &str| fs::read_to_string(path).ok().and_then(|text| text.trim().parse::<u64>().ok());
     let fix = if setting("/proc/sys/user/max_user_namespaces") == Some(0) {
         "sysctl -w user.max_user_namespaces=10000"
     } else if setting("/proc/sys/kernel/unprivileged_userns_clone") == Some(0) {
@@ -87,7 +109,13 @@ fn user_namespaces() -> Check {
     } else {
         "inside a container, allow namespaces (`--privileged`, or `--security-opt seccomp=unconfined --cap-add SYS_ADMIN`)"
     };
-    check("user namespaces", true, tried, "user, mount, pid and network namespaces can be made", fix)
+    check(
+        "user namespaces",
+        true,
+        tried,
+        "user, mount, pid and network namespaces can be made",
+        fix,
+    )
 }
 
 /// Which hierarchies there are and whether a group can be made in each.
@@ -106,7 +134,12 @@ fn cgroups() -> Check {
 
 /// Whether the controllers that limits need are there.
 fn limits() -> Check {
-    let all = Limits { memory_bytes: Some(64 << 20), cpu_cores: Some(1.0), pids: Some(100), nofile: None };
+    let all = Limits {
+        memory_bytes: Some(64 << 20),
+        cpu_cores: Some(1.0),
+        pids: Some(100),
+        nofile: None,
+    };
     let tried = Cgroup::new(&probe_path()).and_then(|group| {
         let limited = group.create().and_then(|()| group.limit(&all));
         let removed = group.remove();
@@ -123,60 +156,127 @@ fn probe_path() -> String {
 }
 
 fn seccomp() -> Check {
-    let actions = fs::read_to_string("/proc/sys/kernel/seccomp/actions_avail").and_then(|actions| {
-        let has_errno = actions.split_whitespace().any(|action| action == "errno");
-        if has_errno { Ok(()) } else { Err(io::Error::other("filters cannot refuse calls")) }
-    });
-    check("seccomp", true, actions, "system call filters are available", "use a kernel with CONFIG_SECCOMP_FILTER")
+    let actions =
+        fs::read_to_string("/proc/sys/kernel/seccomp/actions_avail").and_then(|actions| {
+            let has_errno = actions.split_whitespace().any(|action| action == "errno");
+            if has_errno { Ok(()) } else { Err(io::Error::other("filters cannot refuse calls")) }
+        });
+    check(
+        "seccomp",
+        true,
+        actions,
+        "system call filters are available",
+        "use a kernel with CONFIG_SECCOMP_FILTER",
+    )
 }
 
 fn read_only_mounts() -> Check {
     let tried = try_in_child(|| {
         unshare(CloneFlags::CLONE_NEWNS)?;
-        let change = libc::mount_attr { attr_set: libc::MOUNT_ATTR_RDONLY, attr_clr: 0, propagation: 0, userns_fd: 0 };
+        let change = libc::mount_attr {
+            attr_set: libc::MOUNT_ATTR_RDONLY,
+            attr_clr: 0,
+            propagation: 0,
+            userns_fd: 0,
+        };
         // SAFETY: a constant string, and a structure with its size, as mount_setattr(2) documents.
         let changed = unsafe {
-            libc::syscall(libc::SYS_mount_setattr, libc::AT_FDCWD, c"/".as_ptr(), 0, &raw const change, size_of_val(&change))
+            libc::syscall(
+                libc::SYS_mount_setattr,
+                libc::AT_FDCWD,
+                c"/".as_ptr(),
+                0,
+                &raw const change,
+                size_of_val(&change),
+            )
         };
         if changed == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     });
-    check("read-only mounts", true, tried, "services can be given a root of their own", "run as root on Linux 5.12 or later")
+    check(
+        "read-only mounts",
+        true,
+        tried,
+        "services can be given a root of their own",
+        "run as root on Linux 5.12 or later",
+    )
 }
 
 fn port_rules() -> Check {
-    let tried = Ruleset::default().set_compatibility(CompatLevel::HardRequirement).handle_access(AccessNet::BindTcp);
-    let tried = tried.map(drop).map_err(|_| "without Landlock's rules for ports a service can bind any port that is free");
-    check("port rules", false, tried, "services can be kept to their ports", "use Linux 6.7 or later with Landlock enabled")
+    let tried = Ruleset::default()
+        .set_compatibility(CompatLevel::HardRequirement)
+        .handle_access(AccessNet::BindTcp);
+    let tried = tried
+        .map(drop)
+        .map_err(|_| "without Landlock's rules for ports a service can bind any port that is free");
+    check(
+        "port rules",
+        false,
+        tried,
+        "services can be kept to their ports",
+        "use Linux 6.7 or later with Landlock enabled",
+    )
 }
 
 /// Not required here, since targets do without; a runner checks it when it starts.
 fn volumes() -> Check {
     let fix = "install e2fsprogs and mount, and load the kernel's module `loop`";
-    check("disks of builds", false, crate::volume::probe(), "loop devices, mke2fs and mount are there", fix)
+    check(
+        "disks of builds",
+        false,
+        crate::volume::probe(),
+        "loop devices, mke2fs and mount are there",
+        fix,
+    )
 }
 
 fn overlay() -> Check {
     let tried = try_in_child(|| {
         unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNS).map_err(io::Error::from)?;
         let text = |bytes: &'static [u8]| bytes.as_ptr().cast::<libc::c_char>();
-        // Two read-only layers need no folder of ours. SAFETY: constant strings that end in a zero byte.
+        // Two read-only layers need no folder of ours. SAFETY: constant strings that end in a zero
+        // byte.
         let mounted = unsafe {
             let options = text(b"lowerdir=/usr:/etc\0").cast::<libc::c_void>();
-            libc::mount(text(b"overlay\0"), text(b"/mnt\0"), text(b"overlay\0"), libc::MS_RDONLY, options)
+            libc::mount(
+                text(b"overlay\0"),
+                text(b"/mnt\0"),
+                text(b"overlay\0"),
+                libc::MS_RDONLY,
+                options,
+            )
         };
         if mounted == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     });
-    check("overlay", false, tried, "overlay mounts work in user namespaces", "use a kernel of 5.11 or later with overlayfs")
+    check(
+        "overlay",
+        false,
+        tried,
+        "overlay mounts work in user namespaces",
+        "use a kernel of 5.11 or later with overlayfs",
+    )
 }
 
-fn check<E: std::fmt::Display>(name: &'static str, required: bool, tried: Result<(), E>, found: &str, fix: &str) -> Check {
+fn check<E: std::fmt::Display>(
+    name: &'static str,
+    required: bool,
+    tried: Result<(), E>,
+    found: &str,
+    fix: &str,
+) -> Check {
     match tried {
         Ok(()) => Check { name, ok: true, required, reason: found.to_owned(), fix: None },
-        Err(error) => Check { name, ok: false, required, reason: error.to_string(), fix: Some(fix.to_owned()) },
+        Err(error) => Check {
+            name,
+            ok: false,
+            required,
+            reason: error.to_string(),
+            fix: Some(fix.to_owned()),
+        },
     }
 }
 
-/// Runs `attempt` in a child between fork and exec, so that this process is not changed by it. It must do system calls only.
+/// Runs `attempt` in a child between fork and exec, so that this process is not changed by it. It
+/// must do system calls only.
 fn try_in_child(attempt: impl FnMut() -> io::Result<()> + Send + Sync + 'static) -> io::Result<()> {
     let mut command = Command::new("/bin/true");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

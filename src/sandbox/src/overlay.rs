@@ -1,6 +1,8 @@
-//! Read-only layers under a folder that takes all writes, mounted in constant time. Blocking. Must not know what the layers hold.
+//! Read-only layers under a folder that takes all writes, mounted in constant time. Blocking. Must
+//! not know what the layers hold.
 //!
-//! Layers are kept once, with ids from 0, although each container has ids of its own: an idmapped mount shifts them (Linux 5.19).
+//! Layers are kept once, with ids from 0, although each container has ids of its own: an idmapped
+//! mount shifts them (Linux 5.19).
 
 use std::{
     fs::{self, File},
@@ -28,7 +30,8 @@ use swell_system::files::{FileError, failed};
 /// The user and group ids of one container.
 pub const ID_COUNT: u32 = 65_536;
 
-/// Folders of layers can be renamed, and nothing is synced: an upper folder is not used after a power cut.
+/// Folders of layers can be renamed, and nothing is synced: an upper folder is not used after a
+/// power cut.
 const OPTIONS: &str = "redirect_dir=on,index=off,metacopy=off,volatile";
 
 /// Flags of linux/mount.h.
@@ -56,19 +59,23 @@ impl Overlay<'_> {
         self.mount_mapped(target, [&map, &map])
     }
 
-    /// The same, but the ids of users and of groups in the layers appear as `maps` say, in the form of user_namespaces(7).
+    /// The same, but the ids of users and of groups in the layers appear as `maps` say, in the form
+    /// of user_namespaces(7).
     pub(crate) fn mount_mapped(&self, target: &Path, maps: [&str; 2]) -> Result<(), FileError> {
         hand_over(self.upper, self.id_base).map_err(failed("hand over", self.upper))?;
         let ids = user_namespace(maps).map_err(failed("map user ids for", target))?;
-        // A new one: mounting empties a work folder, which a mount from before a restart may still use.
-        let own =
-            mkdtemp(&self.scratch.join("overlay-XXXXXX")).map_err(io::Error::from).map_err(failed("write", self.scratch))?;
+        // A new one: mounting empties a work folder, which a mount from before a restart may still
+        // use.
+        let own = mkdtemp(&self.scratch.join("overlay-XXXXXX"))
+            .map_err(io::Error::from)
+            .map_err(failed("write", self.scratch))?;
         let mut layers = Vec::new();
         for (number, layer) in self.lower.iter().enumerate() {
             let shifted = ShiftedLayer::mount(layer, own.join(number.to_string()), &ids);
             layers.push(shifted.map_err(failed("make an idmapped mount of", layer))?);
         }
-        self.stack(&layers, &own.join("work"), target).map_err(failed("mount an overlay, which takes Linux 5.19, on", target))
+        self.stack(&layers, &own.join("work"), target)
+            .map_err(failed("mount an overlay, which takes Linux 5.19, on", target))
     }
 
     fn stack(&self, layers: &[ShiftedLayer], work: &Path, target: &Path) -> io::Result<()> {
@@ -77,7 +84,8 @@ impl Overlay<'_> {
         // Short, free of separators, and the container learns no path of this machine from them.
         let path = |fd: &dyn AsRawFd| format!("/proc/self/fd/{}", fd.as_raw_fd());
         let lower = layers.iter().map(|layer| path(&layer.tree)).collect::<Vec<_>>().join(":");
-        let options = format!("lowerdir={lower},upperdir={},workdir={},{OPTIONS}", path(&upper), path(&work));
+        let options =
+            format!("lowerdir={lower},upperdir={},workdir={},{OPTIONS}", path(&upper), path(&work));
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
         Ok(mount(Some("overlay"), target, Some("overlay"), flags, Some(options.as_str()))?)
     }
@@ -96,12 +104,29 @@ impl ShiftedLayer {
         // The fields of `struct mount_attr`: to set, to clear, propagation, user namespace.
         let attributes = [MOUNT_ATTR_RDONLY_IDMAP, 0, 0, ids.as_raw_fd() as u64];
         let flags = OPEN_TREE_CLONE | libc::O_CLOEXEC | libc::AT_EMPTY_PATH;
-        // SAFETY: descriptors and pointers outlive the calls, and nothing else owns the descriptor that open_tree(2) returns.
+        // SAFETY: descriptors and pointers outlive the calls, and nothing else owns the descriptor
+        // that open_tree(2) returns.
         unsafe {
-            let fd = Errno::result(libc::syscall(libc::SYS_open_tree, layer.as_raw_fd(), empty, flags))? as RawFd;
+            let fd =
+                Errno::result(libc::syscall(libc::SYS_open_tree, layer.as_raw_fd(), empty, flags))?
+                    as RawFd;
             let (tree, size) = (OwnedFd::from_raw_fd(fd), size_of_val(&attributes));
-            Errno::result(libc::syscall(libc::SYS_mount_setattr, fd, empty, libc::AT_EMPTY_PATH, attributes.as_ptr(), size))?;
-            Errno::result(libc::syscall(libc::SYS_move_mount, fd, empty, onto.as_raw_fd(), empty, MOVE_MOUNT_EMPTY_PATHS))?;
+            Errno::result(libc::syscall(
+                libc::SYS_mount_setattr,
+                fd,
+                empty,
+                libc::AT_EMPTY_PATH,
+                attributes.as_ptr(),
+                size,
+            ))?;
+            Errno::result(libc::syscall(
+                libc::SYS_move_mount,
+                fd,
+                empty,
+                onto.as_raw_fd(),
+                empty,
+                MOVE_MOUNT_EMPTY_PATHS,
+            ))?;
             Ok(Self { tree, point })
         }
     }
@@ -120,22 +145,29 @@ fn user_namespace(maps: [&str; 2]) -> io::Result<File> {
     let mut command = Command::new("/bin/sh");
     command.env_clear().stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     // SAFETY: one system call, which neither allocates nor locks.
-    let mut child = unsafe { command.pre_exec(|| Ok(unshare(CloneFlags::CLONE_NEWUSER)?)) }.spawn()?;
+    let mut child =
+        unsafe { command.pre_exec(|| Ok(unshare(CloneFlags::CLONE_NEWUSER)?)) }.spawn()?;
     let process = PathBuf::from(format!("/proc/{}", child.id()));
-    let mapped = ["uid_map", "gid_map"].iter().zip(maps).try_for_each(|(file, map)| fs::write(process.join(file), map));
+    let mapped = ["uid_map", "gid_map"]
+        .iter()
+        .zip(maps)
+        .try_for_each(|(file, map)| fs::write(process.join(file), map));
     let namespace = mapped.and_then(|()| File::open(process.join("ns/user")));
     child.wait()?;
     namespace
 }
 
-/// Gives a folder that is not the container's yet to its root: links are changed themselves, never followed; other file
-/// systems below it are left alone.
+/// Gives a folder that is not the container's yet to its root: links are changed themselves, never
+/// followed; other file systems below it are left alone.
 pub(crate) fn hand_over(path: &Path, id_base: u32) -> io::Result<()> {
-    // The folder itself comes last, so it tells that all was handed over: a tree that a container made is not walked.
+    // The folder itself comes last, so it tells that all was handed over: a tree that a container
+    // made is not walked.
     if fs::metadata(path)?.uid() == id_base {
         return Ok(());
     }
-    for entry in walkdir::WalkDir::new(path).follow_links(false).same_file_system(true).contents_first(true) {
+    for entry in
+        walkdir::WalkDir::new(path).follow_links(false).same_file_system(true).contents_first(true)
+    {
         lchown(entry?.path(), Some(id_base), Some(id_base))?;
     }
     Ok(())

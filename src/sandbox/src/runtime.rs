@@ -1,5 +1,6 @@
-//! The asynchronous side of the shim, for runner and agent: start one, find it again after a restart, stop it, wait for it.
-//! Knows a shim only by its folder; must not know what is run or why.
+//! The asynchronous side of the shim, for runner and agent: start one, find it again after a
+//! restart, stop it, wait for it. Knows a shim only by its folder; must not know what is run or
+//! why.
 
 use std::{
     fs, io,
@@ -26,8 +27,8 @@ use tokio::{
 };
 
 use super::shim::{
-    CHILD_PID_FILE, ENVIRONMENT, ExitRecord, ProcessRef, READY_LINE, ReapError, RecordError, SHIM_PID_FILE, ShimSecrets,
-    ShimSpec, SpecError, read_exit, read_process, reap, write_spec,
+    CHILD_PID_FILE, ENVIRONMENT, ExitRecord, ProcessRef, READY_LINE, ReapError, RecordError,
+    SHIM_PID_FILE, ShimSecrets, ShimSpec, SpecError, read_exit, read_process, reap, write_spec,
 };
 use swell_model::units::ByteSize;
 use swell_system::disk_space::{self, DiskSpace};
@@ -89,15 +90,16 @@ pub enum ShimStatus {
     Running(ProcessRef),
     /// It ended and said how. It may still be removing what it made.
     Exited(ExitRecord),
-    /// It was killed, or the machine restarted, before it could say. What ran may have had effects; `reap` it.
+    /// It was killed, or the machine restarted, before it could say. What ran may have had effects;
+    /// `reap` it.
     Vanished,
 }
 
 /// With less than this free, whatever goes wrong is put down to the disk.
 const DISK_FULL_BELOW: u64 = ByteSize(16 << 20).0;
 
-/// Whether the disk of `folder` is full: then a command may have failed, and its shim vanished, for that alone. What is kept free for
-/// others counts as free: a command writes there too. Blocking.
+/// Whether the disk of `folder` is full: then a command may have failed, and its shim vanished, for
+/// that alone. What is kept free for others counts as free: a command writes there too. Blocking.
 pub fn is_disk_full(folder: &Path) -> bool {
     disk_space::of(folder).is_ok_and(is_full)
 }
@@ -124,7 +126,8 @@ fn status_now(dir: &Path) -> Result<ShimStatus, RuntimeError> {
     Ok(read_exit(dir)?.map_or(ShimStatus::Vanished, ShimStatus::Exited))
 }
 
-/// Finds a shim that still runs in `dir`, whoever started it; `None` where none does ([`status`] says why).
+/// Finds a shim that still runs in `dir`, whoever started it; `None` where none does ([`status`]
+/// says why).
 pub async fn adopt(dir: &Path) -> Result<Option<ShimHandle>, RuntimeError> {
     Ok(match status(dir).await? {
         ShimStatus::Running(shim) => Some(ShimHandle { dir: dir.to_owned(), shim }),
@@ -132,7 +135,8 @@ pub async fn adopt(dir: &Path) -> Result<Option<ShimHandle>, RuntimeError> {
     })
 }
 
-/// Ends whatever runs in `dir` at once and removes what it made. Afterwards the folder may be removed.
+/// Ends whatever runs in `dir` at once and removes what it made. Afterwards the folder may be
+/// removed.
 pub async fn clear(dir: &Path) -> Result<(), RuntimeError> {
     let dir = dir.to_owned();
     blocking(move || Ok(reap(&dir)?)).await
@@ -157,7 +161,8 @@ impl ShimRuntime {
         Self { executable: executable.into() }
     }
 
-    /// Prepares `command`, which is not empty, to run beside the instance in `dir`, with its environment and within its bounds.
+    /// Prepares `command`, which is not empty, to run beside the instance in `dir`, with its
+    /// environment and within its bounds.
     pub fn command_beside(&self, dir: &Path, command: &[String]) -> Command {
         let mut beside = Command::new(&self.executable);
         // It begins as root, so the instance's variables, such as LD_PRELOAD, must come later.
@@ -166,13 +171,15 @@ impl ShimRuntime {
         beside
     }
 
-    /// Runs `spec` under a new shim in `dir`, which is created, and must not have been used before. Returns once the shim has
-    /// recorded itself; from then on it outlives this process. A command that cannot be started is told by its exit record.
+    /// Runs `spec` under a new shim in `dir`, which is created, and must not have been used before.
+    /// Returns once the shim has recorded itself; from then on it outlives this process. A command
+    /// that cannot be started is told by its exit record.
     pub async fn start(&self, dir: &Path, spec: &ShimSpec) -> Result<ShimHandle, RuntimeError> {
         self.start_with_secrets(dir, spec, &ShimSecrets::default()).await
     }
 
-    /// The same for a command with secrets, which are masked in its output and never written to `dir`.
+    /// The same for a command with secrets, which are masked in its output and never written to
+    /// `dir`.
     pub async fn start_with_secrets(
         &self,
         dir: &Path,
@@ -182,7 +189,8 @@ impl ShimRuntime {
         spec.check()?;
         let (folder, written) = (dir.to_owned(), spec.clone());
         blocking(move || {
-            // The task that a dropped caller began goes on, and must not write the same file as its successor's.
+            // The task that a dropped caller began goes on, and must not write the same file as its
+            // successor's.
             static WRITING: Mutex<()> = Mutex::new(());
             let _one_at_a_time = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
             let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
@@ -202,14 +210,19 @@ impl ShimRuntime {
             .env_clear()
             .envs(ENVIRONMENT)
             .envs(swell_system::crash::inherited_env())
-            .stdin(secrets.to_input().map_err(|source| RuntimeError::Spawn(self.executable.clone(), source))?)
+            .stdin(
+                secrets
+                    .to_input()
+                    .map_err(|source| RuntimeError::Spawn(self.executable.clone(), source))?,
+            )
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .map_err(|source| RuntimeError::Spawn(self.executable.clone(), source))?;
         let mut said = String::new();
         if let Some(stdout) = child.stdout.take() {
-            // It closes its end as soon as it is ready; were it stuck instead, its lock would still keep others out.
+            // It closes its end as soon as it is ready; were it stuck instead, its lock would still
+            // keep others out.
             match timeout(READY_TIMEOUT, stdout.take(4096).read_to_string(&mut said)).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => said = error.to_string(),
@@ -223,7 +236,8 @@ impl ShimRuntime {
             }
         });
         swell_system::crash::point("runtime::after_shim");
-        let not_ready = |why: &str| RuntimeError::NotReady { dir: dir.to_owned(), why: why.trim().to_owned() };
+        let not_ready =
+            |why: &str| RuntimeError::NotReady { dir: dir.to_owned(), why: why.trim().to_owned() };
         if said.is_empty() {
             // One that cannot begin says why.
             return Err(RuntimeError::Killed(dir.to_owned()));
@@ -262,7 +276,8 @@ impl ShimHandle {
         self.shim.stopped_descendant()
     }
 
-    /// Asks the command to end as its spec says; [`ShimHandle::wait`] for it. A shim that ended already is fine.
+    /// Asks the command to end as its spec says; [`ShimHandle::wait`] for it. A shim that ended
+    /// already is fine.
     pub fn stop(&self) -> Result<(), RuntimeError> {
         self.signal(Signal::SIGTERM)
     }
@@ -277,12 +292,20 @@ impl ShimHandle {
         let pidfd = match self.pidfd() {
             Ok(Some(pidfd)) => pidfd,
             Ok(None) => return Ok(()),
-            Err(error) if error.raw_os_error() == Some(libc::ENOSYS) => return signal_by_id(&self.shim, signal).map_err(failed),
+            Err(error) if error.raw_os_error() == Some(libc::ENOSYS) => {
+                return signal_by_id(&self.shim, signal).map_err(failed);
+            }
             Err(error) => return Err(failed(error)),
         };
         // SAFETY: plain numbers and a null pointer, as pidfd_send_signal(2) documents.
         let sent = unsafe {
-            libc::syscall(libc::SYS_pidfd_send_signal, pidfd.as_raw_fd(), signal as i32, std::ptr::null::<libc::siginfo_t>(), 0)
+            libc::syscall(
+                libc::SYS_pidfd_send_signal,
+                pidfd.as_raw_fd(),
+                signal as i32,
+                std::ptr::null::<libc::siginfo_t>(),
+                0,
+            )
         };
         match io::Error::last_os_error() {
             _ if sent == 0 => Ok(()),
@@ -301,16 +324,19 @@ impl ShimHandle {
         }
         // SAFETY: the kernel just gave us this descriptor, and nobody else has it.
         let fd = unsafe { OwnedFd::from_raw_fd(fd as i32) };
-        // Looked at after opening: from here on the descriptor and the record name the same process.
+        // Looked at after opening: from here on the descriptor and the record name the same
+        // process.
         Ok(self.shim.is_alive().then_some(fd))
     }
 
-    /// Until the shim has ended; then removes what it left if it was killed. `None`: it vanished without a record.
+    /// Until the shim has ended; then removes what it left if it was killed. `None`: it vanished
+    /// without a record.
     pub async fn wait(&self) -> Result<Option<ExitRecord>, RuntimeError> {
         let failed = |error| RuntimeError::Wait(self.shim.pid, error);
         match self.pidfd() {
             Ok(Some(pidfd)) => {
-                // SAFETY: an owned descriptor stays open and the same until it is dropped, with the `AsyncFd`.
+                // SAFETY: an owned descriptor stays open and the same until it is dropped, with the
+                // `AsyncFd`.
                 let pidfd = unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) };
                 let pidfd = pidfd.map_err(|error| failed(error.into_parts().1))?;
                 // A pidfd is readable once the process has ended.
@@ -333,8 +359,8 @@ impl ShimHandle {
     }
 }
 
-/// Where the kernel has no pidfd (before Linux 5.3). The id could pass to another process between the look and the signal, but ids are
-/// given out in turn: all others come first.
+/// Where the kernel has no pidfd (before Linux 5.3). The id could pass to another process between
+/// the look and the signal, but ids are given out in turn: all others come first.
 fn signal_by_id(process: &ProcessRef, signal: Signal) -> io::Result<()> {
     if !process.is_alive() {
         return Ok(());
@@ -345,7 +371,9 @@ fn signal_by_id(process: &ProcessRef, signal: Signal) -> io::Result<()> {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, RuntimeError> + Send + 'static) -> Result<T, RuntimeError> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, RuntimeError> + Send + 'static,
+) -> Result<T, RuntimeError> {
     spawn_blocking(work).await.unwrap_or(Err(RuntimeError::ShuttingDown))
 }
 
@@ -356,7 +384,11 @@ mod tests {
 
     #[test]
     fn disk_is_full_when_commands_cannot_write_not_when_reserve_begins() {
-        let space = |free: ByteSize| DiskSpace { capacity: 1 << 40, free: free.0, available: free.0.saturating_sub(256 << 20) };
+        let space = |free: ByteSize| DiskSpace {
+            capacity: 1 << 40,
+            free: free.0,
+            available: free.0.saturating_sub(256 << 20),
+        };
         assert!(!is_full(space(ByteSize(270 << 20))));
         assert!(is_full(space(ByteSize(15 << 20))));
     }
@@ -369,7 +401,10 @@ mod tests {
         signal_by_id(&earlier, Signal::SIGKILL).unwrap();
         assert!(process.is_alive());
         signal_by_id(&process, Signal::SIGTERM).unwrap();
-        assert_eq!(std::os::unix::process::ExitStatusExt::signal(&child.wait().unwrap()), Some(Signal::SIGTERM as i32));
+        assert_eq!(
+            std::os::unix::process::ExitStatusExt::signal(&child.wait().unwrap()),
+            Some(Signal::SIGTERM as i32)
+        );
         signal_by_id(&process, Signal::SIGTERM).unwrap();
     }
 }

@@ -1,10 +1,13 @@
-//! The file in which a shim keeps what its command printed, as frames, and reading it. Must not know who prints or reads.
+//! The file in which a shim keeps what its command printed, as frames, and reading it. Must not
+//! know who prints or reads.
 //!
-//! Format, all integers little-endian. A file starts with a header of 16 bytes: the magic `SWSPOOL1`, then `base` (u64), the
-//! logical offset of its first frame. A frame is: length of its bytes (u32, at most 65,536), Unix time in milliseconds (u64),
-//! stream (u8: 1 stdout, 2 stderr, 3 a note of the shim), the bytes. A *logical offset* counts frames as if rotation had never
-//! happened, so a reader's place stays valid while `spool` becomes `spool.1` and is replaced. A frame cut short at the end of
-//! the file is not yet written, or never will be: readers stop before it.
+//! Format, all integers little-endian. A file starts with a header of 16 bytes: the magic
+//! `SWSPOOL1`, then `base` (u64), the logical offset of its first frame. A frame is: length of its
+//! bytes (u32, at most 65,536), Unix time in milliseconds (u64), stream (u8: 1 stdout, 2 stderr, 3
+//! a note of the shim), the bytes. A *logical offset* counts frames as if rotation had never
+//! happened, so a reader's place stays valid while `spool` becomes `spool.1` and is replaced. A
+//! frame cut short at the end of the file is not yet written, or never will be: readers stop before
+//! it.
 
 use std::{
     collections::VecDeque,
@@ -58,7 +61,8 @@ pub struct Frame {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OutputPolicy {
-    /// The first so many bytes (of the spool file); then a note, and what follows is counted but not kept. For builds.
+    /// The first so many bytes (of the spool file); then a note, and what follows is counted but
+    /// not kept. For builds.
     Head {
         /// Bound of the file in bytes.
         limit_bytes: u64,
@@ -110,10 +114,20 @@ impl SpoolWriter {
     pub fn create(dir: &Path, policy: OutputPolicy) -> io::Result<Self> {
         let file = new_file(&dir.join(SPOOL_FILE), 0)?;
         let dir = dir.to_owned();
-        Ok(Self { dir, policy, file, base: 0, len: HEADER_LEN, full: false, output_bytes: 0, truncated_bytes: 0 })
+        Ok(Self {
+            dir,
+            policy,
+            file,
+            base: 0,
+            len: HEADER_LEN,
+            full: false,
+            output_bytes: 0,
+            truncated_bytes: 0,
+        })
     }
 
-    /// Keeps `bytes`, or counts them where the limit is reached or the disk is full. Never fails: output must not end a build.
+    /// Keeps `bytes`, or counts them where the limit is reached or the disk is full. Never fails:
+    /// output must not end a build.
     pub fn append(&mut self, at: Timestamp, stream: Stream, bytes: &[u8]) {
         self.output_bytes += bytes.len() as u64;
         for chunk in bytes.chunks(FRAME_BYTES_MAX) {
@@ -129,7 +143,9 @@ impl SpoolWriter {
                     self.note(at, &format!("output limit of {limit_bytes} bytes reached; what follows is counted, not kept\n"));
                     continue;
                 }
-                OutputPolicy::Rotate { file_bytes } if self.len + frame_len > file_bytes && self.len > HEADER_LEN => {
+                OutputPolicy::Rotate { file_bytes }
+                    if self.len + frame_len > file_bytes && self.len > HEADER_LEN =>
+                {
                     if let Err(error) = self.rotate() {
                         tracing::warn!(%error, dir = %self.dir.display(), "failed to rotate output");
                         self.truncated_bytes += chunk.len() as u64;
@@ -173,7 +189,8 @@ impl SpoolWriter {
         Ok(())
     }
 
-    /// The new file is complete before it gets its name, so that a reader never sees it without its header.
+    /// The new file is complete before it gets its name, so that a reader never sees it without its
+    /// header.
     fn rotate(&mut self) -> io::Result<()> {
         let base = self.base + self.len - HEADER_LEN;
         let fresh = self.dir.join("spool.new");
@@ -218,11 +235,13 @@ impl SpoolReader {
         Self { dir: dir.to_owned(), offset, open: None, lost_bytes: 0 }
     }
 
-    /// A reader of what remains of the last `bytes` bytes. It begins at a frame, that in which they begin, so the caller cuts what is
-    /// too much. For the last words of a failed phase or instance.
+    /// A reader of what remains of the last `bytes` bytes. It begins at a frame, that in which they
+    /// begin, so the caller cuts what is too much. For the last words of a failed phase or
+    /// instance.
     pub fn open_tail(dir: &Path, bytes: u64) -> Result<Self, SpoolError> {
         let mut reader = Self::open(dir, 0);
-        // The fewest frames at the end that hold `bytes`. Each counts one byte at least, so there are no more of them than that.
+        // The fewest frames at the end that hold `bytes`. Each counts one byte at least, so there
+        // are no more of them than that.
         let mut tail = VecDeque::new();
         let mut kept = 0;
         while let Some(frame) = reader.next_frame()? {
@@ -254,7 +273,8 @@ impl SpoolReader {
                 self.offset = frame.next_offset;
                 return Ok(Some(frame));
             }
-            // At the end of this file. Only once it has been replaced is this its real end: frames may have come between.
+            // At the end of this file. Only once it has been replaced is this its real end: frames
+            // may have come between.
             match fs::metadata(self.dir.join(SPOOL_FILE)) {
                 Ok(now) if now.ino() != open.inode => {}
                 _ => return Ok(None),
@@ -268,7 +288,8 @@ impl SpoolReader {
             if !self.open_file()? {
                 return Ok(None);
             }
-            // A rotated file that ends within a frame: what it still held is lost, go on with the current one.
+            // A rotated file that ends within a frame: what it still held is lost, go on with the
+            // current one.
             if self.open.as_ref().is_some_and(|open| open.inode == ended) {
                 self.open = OpenFile::open(&self.dir.join(SPOOL_FILE))?;
                 self.count_lost();
@@ -276,13 +297,15 @@ impl SpoolReader {
         }
     }
 
-    /// Opens the file that holds `self.offset`, or the oldest there is. False where there is none yet.
+    /// Opens the file that holds `self.offset`, or the oldest there is. False where there is none
+    /// yet.
     fn open_file(&mut self) -> Result<bool, SpoolError> {
         let current = OpenFile::open(&self.dir.join(SPOOL_FILE))?;
         self.open = match current {
             Some(current) if self.offset >= current.base => Some(current),
             current => match (OpenFile::open(&self.dir.join(ROTATED_FILE))?, current) {
-                // Rotated again between the two opens: what `current` holds is then what `spool.1` holds.
+                // Rotated again between the two opens: what `current` holds is then what `spool.1`
+                // holds.
                 (Some(rotated), Some(current)) if rotated.base >= current.base => Some(current),
                 (Some(rotated), _) => Some(rotated),
                 (None, current) => current,
@@ -332,7 +355,9 @@ impl OpenFile {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
             Err(source) => Err(SpoolError::Io { path: path.clone(), source }),
         };
-        self.file.seek(SeekFrom::Start(position)).map_err(|source| SpoolError::Io { path: path.clone(), source })?;
+        self.file
+            .seek(SeekFrom::Start(position))
+            .map_err(|source| SpoolError::Io { path: path.clone(), source })?;
         let mut head = [0; FRAME_HEAD_LEN];
         if !read(&mut self.file, &mut head)? {
             return Ok(None);
@@ -382,7 +407,10 @@ mod tests {
         writer.append(Timestamp(5), Stream::Stdout, b"one\n");
         writer.append(Timestamp(6), Stream::Stderr, b"two\n");
         let first = reader.next_frame().unwrap().unwrap();
-        assert_eq!((first.at, first.stream, first.bytes.as_slice()), (Timestamp(5), Stream::Stdout, b"one\n".as_slice()));
+        assert_eq!(
+            (first.at, first.stream, first.bytes.as_slice()),
+            (Timestamp(5), Stream::Stdout, b"one\n".as_slice())
+        );
         assert_eq!(texts(&mut SpoolReader::open(dir.path(), first.next_offset)), ["two\n"]);
         assert_eq!(texts(&mut reader), ["two\n"]);
         writer.append(Timestamp(7), Stream::Stdout, b"three\n");
@@ -404,7 +432,8 @@ mod tests {
         assert_eq!(tail(10), ["two\n", "three\n"]);
         // One burst that is larger than what is asked for is still there.
         assert_eq!(tail(3), ["three\n"]);
-        // However small the frames, what is remembered of them is bounded: the last four of a thousand are found.
+        // However small the frames, what is remembered of them is bounded: the last four of a
+        // thousand are found.
         for _ in 0..1000 {
             writer.append(Timestamp(1), Stream::Stdout, b"x");
         }
@@ -432,7 +461,8 @@ mod tests {
     #[test]
     fn output_beyond_the_limit_is_dropped_noted_and_counted() {
         let dir = tempfile::tempdir().unwrap();
-        let mut writer = SpoolWriter::create(dir.path(), OutputPolicy::Head { limit_bytes: 100 }).unwrap();
+        let mut writer =
+            SpoolWriter::create(dir.path(), OutputPolicy::Head { limit_bytes: 100 }).unwrap();
         for _ in 0..10 {
             writer.append(Timestamp(1), Stream::Stdout, &[b'x'; 20]);
         }
@@ -445,7 +475,9 @@ mod tests {
     #[test]
     fn reader_follows_rotation_and_counts_lost_bytes() {
         let dir = tempfile::tempdir().unwrap();
-        let mut writer = SpoolWriter::create(dir.path(), OutputPolicy::Rotate { file_bytes: 16 + 3 * 14 }).unwrap();
+        let mut writer =
+            SpoolWriter::create(dir.path(), OutputPolicy::Rotate { file_bytes: 16 + 3 * 14 })
+                .unwrap();
         let mut follower = SpoolReader::open(dir.path(), 0);
         let mut followed = Vec::new();
         for round in 0..20u8 {
@@ -457,7 +489,8 @@ mod tests {
         let mut late = SpoolReader::open(dir.path(), 0);
         assert_eq!(texts(&mut late).concat(), "pqrst");
         assert_eq!(late.lost_bytes, 15 * 14);
-        let sizes = [SPOOL_FILE, ROTATED_FILE].map(|name| fs::metadata(dir.path().join(name)).unwrap().len());
+        let sizes = [SPOOL_FILE, ROTATED_FILE]
+            .map(|name| fs::metadata(dir.path().join(name)).unwrap().len());
         assert!(sizes.iter().all(|size| *size <= 58), "{sizes:?}");
     }
 }

@@ -1,20 +1,25 @@
-//! The system calls that a confined process may make, and the filter of them. The build script includes this file, so it must not import
-//! from this crate.
+//! The system calls that a confined process may make, and the filter of them. The build script
+//! includes this file, so it must not import from this crate.
 //!
-//! Every other call fails with ENOSYS, as on an older kernel, so that programs fall back: from `clone3`, whose flags a filter
-//! cannot see, to `clone`; from `io_uring` to `epoll`. Left out on purpose: mounts, modules, keyrings, `bpf`, `perf_event_open`,
-//! `userfaultfd`, file handles, memory policies, setting clocks, and the memory and descriptors of other processes.
+//! Every other call fails with ENOSYS, as on an older kernel, so that programs fall back: from
+//! `clone3`, whose flags a filter cannot see, to `clone`; from `io_uring` to `epoll`. Left out on
+//! purpose: mounts, modules, keyrings, `bpf`, `perf_event_open`, `userfaultfd`, file handles,
+//! memory policies, setting clocks, and the memory and descriptors of other processes.
 
-use libseccomp::{ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall, error::SeccompError};
+use libseccomp::{
+    ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall, error::SeccompError,
+};
 
-/// Calls that are allowed with all arguments. libseccomp knows each since 2.5.2, also where an architecture lacks it.
+/// Calls that are allowed with all arguments. libseccomp knows each since 2.5.2, also where an
+/// architecture lacks it.
 #[rustfmt::skip]
 const ALLOWED: &[&str] = &[
     // Reading and writing.
     "read", "readv", "pread64", "preadv", "preadv2", "write", "writev", "pwrite64", "pwritev", "pwritev2", "lseek", "sendfile",
     "splice", "tee", "vmsplice", "copy_file_range", "readahead", "fadvise64", "fallocate", "truncate", "ftruncate", "fsync",
     "fdatasync", "sync", "syncfs", "sync_file_range",
-    // Descriptors. No confined process has the terminal of whoever started it, so `ioctl` cannot type into that.
+    // Descriptors. No confined process has the terminal of whoever started it, so `ioctl` cannot
+    // type into that.
     "open", "openat", "openat2", "creat", "close", "close_range", "dup", "dup2", "dup3", "pipe", "pipe2", "fcntl", "flock",
     "ioctl", "memfd_create",
     // Names and folders. Without capabilities `mknod` makes only pipes and sockets.
@@ -64,11 +69,20 @@ const ALLOWED: &[&str] = &[
     "uname", "sysinfo", "getrandom",
 ];
 
-/// Flags of clone(2) and unshare(2) that make a namespace: NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET, and
-/// NEWTIME, which in clone(2) is a bit that no exit signal has.
-const NAMESPACE_FLAGS: [u64; 8] =
-    [0x0002_0000, 0x0200_0000, 0x0400_0000, 0x0800_0000, 0x1000_0000, 0x2000_0000, 0x4000_0000, 0x80];
-/// Arguments of personality(2) that weaken nothing: Linux, 32-bit Linux, and the question for the current one.
+/// Flags of clone(2) and unshare(2) that make a namespace: NEWNS, NEWCGROUP, NEWUTS, NEWIPC,
+/// NEWUSER, NEWPID, NEWNET, and NEWTIME, which in clone(2) is a bit that no exit signal has.
+const NAMESPACE_FLAGS: [u64; 8] = [
+    0x0002_0000,
+    0x0200_0000,
+    0x0400_0000,
+    0x0800_0000,
+    0x1000_0000,
+    0x2000_0000,
+    0x4000_0000,
+    0x80,
+];
+/// Arguments of personality(2) that weaken nothing: Linux, 32-bit Linux, and the question for the
+/// current one.
 const PERSONALITIES: [u64; 3] = [0, 8, 0xffff_ffff];
 /// Each other address family is a protocol of the kernel that few have read, loaded on demand.
 const SOCKET_FAMILIES: [i32; 4] = [libc::AF_UNIX, libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
@@ -92,14 +106,22 @@ pub enum Condition {
     MaskedEqual { index: u32, mask: u64, value: u64 },
 }
 
-/// All rules. Those with conditions list what is allowed: the kernel ignores the upper half of many arguments, so a rule that allowed all
-/// but one value could be passed.
+/// All rules. Those with conditions list what is allowed: the kernel ignores the upper half of many
+/// arguments, so a rule that allowed all but one value could be passed.
 pub fn rules() -> Vec<Rule> {
-    let allow = |name, conditions: &[Condition]| Rule { name, errno: None, conditions: conditions.to_vec() };
-    let answer = |name, errno, conditions: &[Condition]| Rule { errno: Some(errno), ..allow(name, conditions) };
+    let allow = |name, conditions: &[Condition]| Rule {
+        name,
+        errno: None,
+        conditions: conditions.to_vec(),
+    };
+    let answer = |name, errno, conditions: &[Condition]| Rule {
+        errno: Some(errno),
+        ..allow(name, conditions)
+    };
     let equal = |index, value| Condition::Equal { index, value };
     let flags = |mask, value| Condition::MaskedEqual { index: 0, mask, value };
-    let mut rules = Vec::from(PERSONALITIES.map(|personality| allow("personality", &[equal(0, personality)])));
+    let mut rules =
+        Vec::from(PERSONALITIES.map(|personality| allow("personality", &[equal(0, personality)])));
     for name in ["clone", "unshare"] {
         rules.push(allow(name, &[flags(NAMESPACE_FLAGS.iter().sum(), 0)]));
         rules.extend(NAMESPACE_FLAGS.map(|flag| answer(name, libc::EPERM, &[flags(flag, flag)])));
@@ -108,34 +130,53 @@ pub fn rules() -> Vec<Rule> {
     rules.push(allow("socketpair", &[equal(0, libc::AF_UNIX as u64)]));
     let core = libc::RLIMIT_CORE as u64;
     for resource in (0..RESOURCES).filter(|resource| *resource != core) {
-        rules.extend([allow("setrlimit", &[equal(0, resource)]), allow("prlimit64", &[equal(1, resource)])]);
+        rules.extend([
+            allow("setrlimit", &[equal(0, resource)]),
+            allow("prlimit64", &[equal(1, resource)]),
+        ]);
     }
-    // Lowering the size of core dumps to 0 would turn piped handlers on again. gpg and ssh-agent do that and stop if it
-    // fails, so it succeeds without effect.
+    // Lowering the size of core dumps to 0 would turn piped handlers on again. gpg and ssh-agent do
+    // that and stop if it fails, so it succeeds without effect.
     rules.push(allow("prlimit64", &[equal(1, core), equal(2, 0)]));
-    rules.push(answer("prlimit64", 0, &[equal(1, core), Condition::NotEqual { index: 2, value: 0 }]));
+    rules.push(answer(
+        "prlimit64",
+        0,
+        &[equal(1, core), Condition::NotEqual { index: 2, value: 0 }],
+    ));
     rules.push(answer("setrlimit", 0, &[equal(0, core)]));
     rules.extend(ALLOWED.iter().map(|name| allow(name, &[])));
     rules
 }
 
-/// Adds the rules to `filter`, which [`empty_filter`] made. The `granted` calls are allowed besides, with all arguments.
-pub(crate) fn add_rules(filter: &mut ScmpFilterContext, granted: &[String]) -> Result<(), SeccompError> {
+/// Adds the rules to `filter`, which [`empty_filter`] made. The `granted` calls are allowed
+/// besides, with all arguments.
+pub(crate) fn add_rules(
+    filter: &mut ScmpFilterContext,
+    granted: &[String],
+) -> Result<(), SeccompError> {
     for rule in rules().into_iter().filter(|rule| !granted.iter().any(|name| name == rule.name)) {
         let compare = |condition: &Condition| match *condition {
-            Condition::Equal { index, value } => ScmpArgCompare::new(index, ScmpCompareOp::Equal, value),
-            Condition::NotEqual { index, value } => ScmpArgCompare::new(index, ScmpCompareOp::NotEqual, value),
-            Condition::MaskedEqual { index, mask, value } => ScmpArgCompare::new(index, ScmpCompareOp::MaskedEqual(mask), value),
+            Condition::Equal { index, value } => {
+                ScmpArgCompare::new(index, ScmpCompareOp::Equal, value)
+            }
+            Condition::NotEqual { index, value } => {
+                ScmpArgCompare::new(index, ScmpCompareOp::NotEqual, value)
+            }
+            Condition::MaskedEqual { index, mask, value } => {
+                ScmpArgCompare::new(index, ScmpCompareOp::MaskedEqual(mask), value)
+            }
         };
         let comparisons: Vec<_> = rule.conditions.iter().map(compare).collect();
         let action = rule.errno.map_or(ScmpAction::Allow, ScmpAction::Errno);
         filter.add_rule_conditional(action, ScmpSyscall::from_name(rule.name)?, &comparisons)?;
     }
-    granted.iter().try_for_each(|name| filter.add_rule(ScmpAction::Allow, ScmpSyscall::from_name(name)?).map(drop))
+    granted.iter().try_for_each(|name| {
+        filter.add_rule(ScmpAction::Allow, ScmpSyscall::from_name(name)?).map(drop)
+    })
 }
 
-/// A filter that allows nothing. It is for one architecture, so a call by the 32-bit conventions kills its thread: they are a second way
-/// into the kernel.
+/// A filter that allows nothing. It is for one architecture, so a call by the 32-bit conventions
+/// kills its thread: they are a second way into the kernel.
 pub(crate) fn empty_filter() -> Result<ScmpFilterContext, SeccompError> {
     ScmpFilterContext::new(ScmpAction::Errno(libc::ENOSYS))
 }
@@ -149,7 +190,11 @@ mod tests {
         let rules = rules();
         for name in ALLOWED {
             assert!(ScmpSyscall::from_name(name).is_ok(), "{name} is unknown");
-            assert_eq!(rules.iter().filter(|rule| rule.name == *name).count(), 1, "{name} has several rules");
+            assert_eq!(
+                rules.iter().filter(|rule| rule.name == *name).count(),
+                1,
+                "{name} has several rules"
+            );
         }
     }
 }

@@ -1,8 +1,10 @@
-//! The cluster's CA: makes it, replaces it, and signs with it. Knows nothing of who deserves a certificate.
+//! The cluster's CA: makes it, replaces it, and signs with it. Knows nothing of who deserves a
+//! certificate.
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SerialNumber, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SerialNumber,
+    SubjectPublicKeyInfo,
 };
 use swell_model::{
     digest::Digest,
@@ -21,16 +23,22 @@ const SEALED_AS: &str = "key of the certificate authority";
 /// Time by which the clock of a client that compares dates may be behind.
 const CLOCK_SKEW: Duration = Duration::hours(1);
 
-/// The dates of certificates lie between 2001 and 3870 whatever the clock says, and so within those of the CA. In seconds since 1970.
+/// The dates of certificates lie between 2001 and 3870 whatever the clock says, and so within those
+/// of the CA. In seconds since 1970.
 const EARLIEST: u64 = 1_000_000_000;
 const LATEST: u64 = 60_000_000_000;
 
 /// Makes a CA. The one `before` signs it, so that whoever trusts that one can verify it.
-pub(crate) fn create(seal_key: &SealKey, before: Option<&Authority>) -> Result<Authority, IdentityError> {
+pub(crate) fn create(
+    seal_key: &SealKey,
+    before: Option<&Authority>,
+) -> Result<Authority, IdentityError> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let hash = Digest::of(&key.subject_public_key_info());
     let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, format!("Groundswell CA {}", TokenId::of(&hash)));
+    params
+        .distinguished_name
+        .push(DnType::CommonName, format!("Groundswell CA {}", TokenId::of(&hash)));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params.use_authority_key_identifier_extension = true;
@@ -40,11 +48,23 @@ pub(crate) fn create(seal_key: &SealKey, before: Option<&Authority>) -> Result<A
         chain = vec![params.signed_by(&key, &issuer(before, seal_key)?)?.pem()];
         chain.extend(before.chain.iter().take(AUTHORITIES_KEPT - 1).cloned());
     }
-    let (number, sealed_key) = (before.map_or(1, |before| before.number + 1), seal_key.seal(SEALED_AS, key.serialized_der())?);
-    Ok(Authority { number, hash, root, chain, sealed_key, created_at: Timestamp(unix_ms()), replaced_at: Vec::new() })
+    let (number, sealed_key) = (
+        before.map_or(1, |before| before.number + 1),
+        seal_key.seal(SEALED_AS, key.serialized_der())?,
+    );
+    Ok(Authority {
+        number,
+        hash,
+        root,
+        chain,
+        sealed_key,
+        created_at: Timestamp(unix_ms()),
+        replaced_at: Vec::new(),
+    })
 }
 
-/// Certifies `key`, without addresses of servers. `hosts`: the names and addresses by which a server is reached.
+/// Certifies `key`, without addresses of servers. `hosts`: the names and addresses by which a
+/// server is reached.
 pub(crate) fn certify(
     authority: &Authority,
     seal_key: &SealKey,
@@ -55,8 +75,11 @@ pub(crate) fn certify(
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, claims.name.as_str());
     params.distinguished_name.push(DnType::OrganizationalUnitName, claims.role.name());
-    params.distinguished_name.push(DnType::OrganizationName, format!("Groundswell generation {}", claims.generation));
-    let now = OffsetDateTime::UNIX_EPOCH + std::time::Duration::from_secs((unix_ms() / 1000).clamp(EARLIEST, LATEST));
+    params
+        .distinguished_name
+        .push(DnType::OrganizationName, format!("Groundswell generation {}", claims.generation));
+    let now = OffsetDateTime::UNIX_EPOCH
+        + std::time::Duration::from_secs((unix_ms() / 1000).clamp(EARLIEST, LATEST));
     params.not_before = now - CLOCK_SKEW;
     params.not_after = now + certificate_lifetime(claims.role).as_duration();
     let serial = TokenId::of(&key.hash).serial(getrandom::u64().map_err(TokensError::Random)?);
@@ -70,7 +93,9 @@ pub(crate) fn certify(
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         issuers = authority.chain.concat();
     }
-    let leaf = params.signed_by(&SubjectPublicKeyInfo::from_der(&key.der)?, &issuer(authority, seal_key)?)?.pem();
+    let leaf = params
+        .signed_by(&SubjectPublicKeyInfo::from_der(&key.der)?, &issuer(authority, seal_key)?)?
+        .pem();
     Ok(Credentials {
         chain: [leaf, issuers].concat(),
         authority: authority.root.clone(),
@@ -79,7 +104,10 @@ pub(crate) fn certify(
     })
 }
 
-fn issuer(authority: &Authority, seal_key: &SealKey) -> Result<Issuer<'static, KeyPair>, IdentityError> {
+fn issuer(
+    authority: &Authority,
+    seal_key: &SealKey,
+) -> Result<Issuer<'static, KeyPair>, IdentityError> {
     let key = KeyPair::try_from(seal_key.open(SEALED_AS, &authority.sealed_key)?.as_slice())?;
     Ok(Issuer::from_ca_cert_pem(&authority.root, key)?)
 }

@@ -1,5 +1,5 @@
-//! An unpacked bundle of `cargo xtask dist`: files, their hashes in `SHA256SUMS`, and a signature of that list by Ed25519. Blocking. Knows
-//! nothing of what the files are.
+//! An unpacked bundle of `cargo xtask dist`: files, their hashes in `SHA256SUMS`, and a signature
+//! of that list by Ed25519. Blocking. Knows nothing of what the files are.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,8 @@ use swell_model::digest::Digest;
 use swell_system::files::{FileError, failed};
 
 /// The bytes before the key in the DER of every public key of Ed25519 (RFC 8410).
-pub(crate) const ED25519_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+pub(crate) const ED25519_PREFIX: [u8; 12] =
+    [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Why a bundle is not trusted.
@@ -39,8 +40,10 @@ pub struct SignedFiles(BTreeMap<String, String>);
 impl SignedFiles {
     /// Checks the signature and every listed file of the bundle in `folder`.
     pub fn verify(folder: &Path, public_key: &Path) -> Result<Self, BundleError> {
-        let key = key_in_pem(&read_small(public_key)?).ok_or(BundleError::Key(public_key.to_owned()))?;
-        let (sums, signature) = (read_small(&folder.join("SHA256SUMS"))?, read_small(&folder.join("SHA256SUMS.sig"))?);
+        let key =
+            key_in_pem(&read_small(public_key)?).ok_or(BundleError::Key(public_key.to_owned()))?;
+        let (sums, signature) =
+            (read_small(&folder.join("SHA256SUMS"))?, read_small(&folder.join("SHA256SUMS.sig"))?);
         UnparsedPublicKey::new(&ED25519, key)
             .verify(&sums, &signature)
             .map_err(|_| BundleError::Signature(public_key.to_owned()))?;
@@ -54,23 +57,36 @@ impl SignedFiles {
     /// Checks that the file at `path` is the one that was signed as `name`.
     pub fn check(&self, name: &str, path: &Path) -> Result<(), BundleError> {
         let found = digest_of_file(path).map_err(failed("read", path))?.hex();
-        if self.0.get(name) == Some(&found) { Ok(()) } else { Err(BundleError::Changed(name.to_owned())) }
+        if self.0.get(name) == Some(&found) {
+            Ok(())
+        } else {
+            Err(BundleError::Changed(name.to_owned()))
+        }
     }
 }
 
 /// The bytes of a public key of Ed25519.
 pub(crate) fn key_in_pem(pem: &[u8]) -> Option<Vec<u8>> {
-    SubjectPublicKeyInfoDer::from_pem_slice(pem).ok()?.strip_prefix(&ED25519_PREFIX[..]).map(<[u8]>::to_vec)
+    SubjectPublicKeyInfoDer::from_pem_slice(pem)
+        .ok()?
+        .strip_prefix(&ED25519_PREFIX[..])
+        .map(<[u8]>::to_vec)
 }
 
 /// A pipe or a device would never end.
 fn open(path: &Path) -> io::Result<File> {
-    if fs::metadata(path)?.is_file() { File::open(path) } else { Err(io::Error::other("it is no regular file")) }
+    if fs::metadata(path)?.is_file() {
+        File::open(path)
+    } else {
+        Err(io::Error::other("it is no regular file"))
+    }
 }
 
 fn read_small(path: &Path) -> Result<Vec<u8>, FileError> {
     let mut bytes = Vec::new();
-    open(path).and_then(|file| file.take(SMALL_FILE_BYTES_MAX).read_to_end(&mut bytes)).map_err(failed("read", path))?;
+    open(path)
+        .and_then(|file| file.take(SMALL_FILE_BYTES_MAX).read_to_end(&mut bytes))
+        .map_err(failed("read", path))?;
     Ok(bytes)
 }
 
@@ -79,7 +95,11 @@ pub fn digest_of_file(path: &Path) -> io::Result<Digest> {
     let (mut file, mut hash, mut buffer) = (open(path)?, Context::new(&SHA256), vec![0; 64 << 10]);
     loop {
         match file.read(&mut buffer)? {
-            0 => return <[u8; 32]>::try_from(hash.finish().as_ref()).map(Digest).map_err(io::Error::other),
+            0 => {
+                return <[u8; 32]>::try_from(hash.finish().as_ref())
+                    .map(Digest)
+                    .map_err(io::Error::other);
+            }
             read => hash.update(&buffer[..read]),
         }
     }

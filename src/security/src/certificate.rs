@@ -1,4 +1,5 @@
-//! Reads certificates, which anybody may have written, and checks those of servers. Knows nothing of state.
+//! Reads certificates, which anybody may have written, and checks those of servers. Knows nothing
+//! of state.
 
 use std::time::Duration;
 
@@ -28,24 +29,29 @@ pub struct PublicKey {
 }
 
 impl PublicKey {
-    /// Reads the key with the parser that the handshake used, so that no certificate shows another key to each.
+    /// Reads the key with the parser that the handshake used, so that no certificate shows another
+    /// key to each.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         Ok(Self::new(ParsedCertificate::try_from(certificate)?.subject_public_key_info().to_vec()))
     }
 
     /// Reads the key of the first certificate in `pem`.
     pub fn of_pem(pem: &str) -> Result<Self, IdentityError> {
-        Self::of(&CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| IdentityError::Foreign)?)
+        Self::of(
+            &CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| IdentityError::Foreign)?,
+        )
     }
 
     pub(crate) fn new(der: Vec<u8>) -> Self {
         Self { hash: Digest::of(&der), der }
     }
 
-    /// Whether the CA certifies keys of this kind: P-256 only, so that no joiner chooses a weak or a costly one.
+    /// Whether the CA certifies keys of this kind: P-256 only, so that no joiner chooses a weak or
+    /// a costly one.
     pub fn is_certifiable(&self) -> bool {
         use rcgen::PublicKeyData as _;
-        rcgen::SubjectPublicKeyInfo::from_der(&self.der).is_ok_and(|key| key.algorithm() == &rcgen::PKCS_ECDSA_P256_SHA256)
+        rcgen::SubjectPublicKeyInfo::from_der(&self.der)
+            .is_ok_and(|key| key.algorithm() == &rcgen::PKCS_ECDSA_P256_SHA256)
     }
 }
 
@@ -55,23 +61,35 @@ pub fn claims(certificate: &CertificateDer<'_>) -> Option<Claims> {
     let subject = parsed.subject();
     let role = subject.iter_organizational_unit().next()?.as_str().ok()?;
     let name = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
-    let generation = subject.iter_organization().next()?.as_str().ok()?.rsplit(' ').next()?.parse().ok()?;
-    Some(Claims { role: Role::JOINING.into_iter().find(|known| known.name() == role)?, name, generation })
+    let generation =
+        subject.iter_organization().next()?.as_str().ok()?.rsplit(' ').next()?.parse().ok()?;
+    Some(Claims {
+        role: Role::JOINING.into_iter().find(|known| known.name() == role)?,
+        name,
+        generation,
+    })
 }
 
-/// Checks that `leaf` is a server's certificate from the CA whose key has the hash `authority`, or from a successor of that CA.
-/// Dates are not compared with a clock: docs/adr/0019 says why.
+/// Checks that `leaf` is a server's certificate from the CA whose key has the hash `authority`, or
+/// from a successor of that CA. Dates are not compared with a clock: docs/adr/0019 says why.
 pub(crate) fn verify_server(
     leaf: &CertificateDer<'_>,
     issuers: &[CertificateDer<'_>],
     authority: Digest,
 ) -> Result<(), rustls::Error> {
-    let is_trusted = |issuer: &CertificateDer<'_>| PublicKey::of(issuer).is_ok_and(|key| key.hash == authority);
-    let trusted = issuers.iter().take(AUTHORITIES_KEPT).position(is_trusted).ok_or(CertificateError::UnknownIssuer)?;
+    let is_trusted =
+        |issuer: &CertificateDer<'_>| PublicKey::of(issuer).is_ok_and(|key| key.hash == authority);
+    let trusted = issuers
+        .iter()
+        .take(AUTHORITIES_KEPT)
+        .position(is_trusted)
+        .ok_or(CertificateError::UnknownIssuer)?;
     let mut roots = RootCertStore::empty();
     roots.add(issuers[trusted].clone())?;
     let (_, parsed) = parse_x509_certificate(leaf).map_err(|_| CertificateError::BadEncoding)?;
-    let issued_at = UnixTime::since_unix_epoch(Duration::from_secs(parsed.validity().not_before.timestamp().unsigned_abs()));
+    let issued_at = UnixTime::since_unix_epoch(Duration::from_secs(
+        parsed.validity().not_before.timestamp().unsigned_abs(),
+    ));
     let algorithms = default_provider().signature_verification_algorithms.all;
     // Demands the usage `serverAuth`, which the CA gives to servers only.
     verify_server_cert_signed_by_trust_anchor(

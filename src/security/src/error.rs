@@ -10,7 +10,9 @@ use crate::tokens::TokensError;
 /// Failure to make, read or keep an identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    #[error("{0}; the identity of this machine is kept there, so check its owner, mode and free space")]
+    #[error(
+        "{0}; the identity of this machine is kept there, so check its owner, mode and free space"
+    )]
     File(#[from] FileError),
     #[error(transparent)]
     Secret(#[from] TokensError),
@@ -22,10 +24,16 @@ pub enum IdentityError {
     Tls(#[from] rustls::Error),
     #[error("the certificate is not one of Groundswell")]
     Foreign,
-    #[error("the data folder has an identity of the role {0}; give the server a folder of its own with --data")]
+    #[error(
+        "the data folder has an identity of the role {0}; give the server a folder of its own with --data"
+    )]
     NoServer(Role),
-    #[error("the seal key is damaged or that of another cluster; copy `identity/seal.key` from another server")]
+    #[error(
+        "the seal key is damaged or that of another cluster; copy `identity/seal.key` from another server"
+    )]
     SealKey,
-    #[error("this is not a whole join token; copy all of the line that `swell cluster token` prints")]
+    #[error(
+        "this is not a whole join token; copy all of the line that `swell cluster token` prints"
+    )]
     JoinToken,
 }

@@ -1,5 +1,5 @@
-//! A machine's key and certificate, in `DATA/identity/`. The key never changes; a new certificate holds from the next handshake on.
-//! Knows nothing of how one is asked for.
+//! A machine's key and certificate, in `DATA/identity/`. The key never changes; a new certificate
+//! holds from the next handshake on. Knows nothing of how one is asked for.
 
 use std::{
     fmt,
@@ -49,7 +49,8 @@ pub struct MachineKey {
 }
 
 impl MachineKey {
-    /// Reads the key in the data folder, or makes and saves one: a join whose answer was lost is repeated with the same key. Blocking.
+    /// Reads the key in the data folder, or makes and saves one: a join whose answer was lost is
+    /// repeated with the same key. Blocking.
     pub fn open(data: &Path) -> Result<Self, IdentityError> {
         if let Some(key) = Self::load(data)? {
             return Ok(key);
@@ -64,15 +65,21 @@ impl MachineKey {
         Ok(Self { pair: KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?, data: None })
     }
 
-    /// TLS for `POST /v1/join`: proves this key, and trusts the servers of the CA with the hash `authority`.
+    /// TLS for `POST /v1/join`: proves this key, and trusts the servers of the CA with the hash
+    /// `authority`.
     pub fn client_config(&self, authority: Digest) -> Result<ClientConfig, IdentityError> {
-        let own = self.with_chain(vec![CertificateParams::default().self_signed(&self.pair)?.der().clone()])?;
-        Ok(connecting(authority, |builder| builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
+        let own = self.with_chain(vec![
+            CertificateParams::default().self_signed(&self.pair)?.der().clone(),
+        ])?;
+        Ok(connecting(authority, |builder| {
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
+        }))
     }
 
     /// Saves the answer to the join, a server's seal key included. Blocking.
     pub fn joined(self, answer: JoinAnswer) -> Result<Identity, IdentityError> {
-        if let Some((seal_key, data)) = answer.seal_key.map(Zeroizing::new).zip(self.data.as_ref()) {
+        if let Some((seal_key, data)) = answer.seal_key.map(Zeroizing::new).zip(self.data.as_ref())
+        {
             SealKey::from_hex(&seal_key)?.save(data)?;
         }
         let current = self.parse(Saved::now(answer.credentials))?;
@@ -86,16 +93,27 @@ impl MachineKey {
 
     fn load(data: &Path) -> Result<Option<Self>, IdentityError> {
         let Some(pem) = read(data, KEY_FILE)? else { return Ok(None) };
-        Ok(Some(Self { pair: KeyPair::from_pem(&pem).map_err(|_| damaged(data, KEY_FILE))?, data: Some(data.to_owned()) }))
+        Ok(Some(Self {
+            pair: KeyPair::from_pem(&pem).map_err(|_| damaged(data, KEY_FILE))?,
+            data: Some(data.to_owned()),
+        }))
     }
 
     /// Fails if the first certificate is that of another key.
-    fn with_chain(&self, chain: Vec<CertificateDer<'static>>) -> Result<CertifiedKey, IdentityError> {
-        Ok(CertifiedKey::from_der(chain, PrivateKeyDer::Pkcs8(self.pair.serialize_der().into()), &default_provider())?)
+    fn with_chain(
+        &self,
+        chain: Vec<CertificateDer<'static>>,
+    ) -> Result<CertifiedKey, IdentityError> {
+        Ok(CertifiedKey::from_der(
+            chain,
+            PrivateKeyDer::Pkcs8(self.pair.serialize_der().into()),
+            &default_provider(),
+        )?)
     }
 
     fn parse(&self, saved: Saved) -> Result<Current, IdentityError> {
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(saved.credentials.chain.as_bytes()).collect();
+        let chain: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(saved.credentials.chain.as_bytes()).collect();
         let chain = chain.map_err(|_| IdentityError::Foreign)?;
         Ok(Current {
             claims: chain.first().and_then(claims).ok_or(IdentityError::Foreign)?,
@@ -145,7 +163,11 @@ struct Shared {
 
 impl Identity {
     fn new(key: MachineKey, current: Current) -> Self {
-        Self(Arc::new(Shared { key, current: ArcSwap::from_pointee(current), saving: Mutex::default() }))
+        Self(Arc::new(Shared {
+            key,
+            current: ArcSwap::from_pointee(current),
+            saving: Mutex::default(),
+        }))
     }
 
     /// Reads the identity in a data folder. None if the machine has not joined. Blocking.
@@ -181,7 +203,8 @@ impl Identity {
         is_renewal_due(self.0.current.load().saved.received_at, Timestamp(unix_ms()))
     }
 
-    /// Uses `credentials` from now on, also if they cannot be saved: a full disk locks nobody out. Blocking.
+    /// Uses `credentials` from now on, also if they cannot be saved: a full disk locks nobody out.
+    /// Blocking.
     pub fn renewed(&self, credentials: Credentials) -> Result<(), IdentityError> {
         let current = Arc::new(self.0.key.parse(Saved::now(credentials))?);
         let _saving = self.0.saving.lock().unwrap_or_else(PoisonError::into_inner);
@@ -191,7 +214,9 @@ impl Identity {
 
     /// TLS for the API of the cluster's servers, at whatever address.
     pub fn client_config(&self) -> ClientConfig {
-        connecting(self.clone(), |builder| builder.with_client_cert_resolver(Arc::new(self.clone())))
+        connecting(self.clone(), |builder| {
+            builder.with_client_cert_resolver(Arc::new(self.clone()))
+        })
     }
 }
 
@@ -202,7 +227,11 @@ impl fmt::Debug for Identity {
 }
 
 impl Trust for Identity {
-    fn check(&self, leaf: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
+    fn check(
+        &self,
+        leaf: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+    ) -> Result<(), rustls::Error> {
         self.authority().check(leaf, issuers)
     }
 }

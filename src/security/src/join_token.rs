@@ -6,7 +6,8 @@ use swell_model::digest::Digest;
 
 use crate::error::IdentityError;
 
-/// All that a machine needs to find a cluster, to recognize it and to be let in. `Display` writes the secret, `Debug` does not.
+/// All that a machine needs to find a cluster, to recognize it and to be let in. `Display` writes
+/// the secret, `Debug` does not.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     pub secret: String,
@@ -35,10 +36,16 @@ impl FromStr for JoinToken {
         let (proof, servers) = text.trim().split_once('@').ok_or(IdentityError::JoinToken)?;
         let (secret, hash) = proof.split_once('.').ok_or(IdentityError::JoinToken)?;
         let authority = hash.parse().map_err(|_| IdentityError::JoinToken)?;
-        let has_port = |server: &str| server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let has_port = |server: &str| {
+            server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        };
         if !secret.starts_with("swell_") || !servers.split(',').all(has_port) {
             return Err(IdentityError::JoinToken);
         }
-        Ok(Self { secret: secret.to_owned(), authority, servers: servers.split(',').map(str::to_owned).collect() })
+        Ok(Self {
+            secret: secret.to_owned(),
+            authority,
+            servers: servers.split(',').map(str::to_owned).collect(),
+        })
     }
 }

@@ -1,5 +1,6 @@
-//! Proofs of identity: API tokens, the cluster's CA, the keys and certificates of machines, and TLS with them; the seal key,
-//! and signatures of bundles, provenance and webhooks. Knows nothing of what they allow.
+//! Proofs of identity: API tokens, the cluster's CA, the keys and certificates of machines, and TLS
+//! with them; the seal key, and signatures of bundles, provenance and webhooks. Knows nothing of
+//! what they allow.
 
 mod authority;
 pub mod bundle;

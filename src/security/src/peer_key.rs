@@ -1,5 +1,6 @@
-//! The key by which agents recognize each other. No authority signs it: an agent names its hash in its session, and the servers pass that
-//! on. It is not the machine's key, so it opens nothing at the servers. Knows nothing of who may have what.
+//! The key by which agents recognize each other. No authority signs it: an agent names its hash in
+//! its session, and the servers pass that on. It is not the machine's key, so it opens nothing at
+//! the servers. Knows nothing of who may have what.
 
 use std::{path::Path, sync::Arc};
 
@@ -32,13 +33,22 @@ pub struct PeerKey {
 impl PeerKey {
     /// Reads the key in the data folder, or makes a new one. Blocking.
     ///
-    /// A key that is damaged or cannot be saved is no error, since the next session announces whichever key the agent has.
+    /// A key that is damaged or cannot be saved is no error, since the next session announces
+    /// whichever key the agent has.
     pub fn open(data: &Path) -> Result<Self, IdentityError> {
-        let saved = read(data, KEY_FILE).ok().flatten().and_then(|pem| KeyPair::from_pem(&pem).ok());
+        let saved =
+            read(data, KEY_FILE).ok().flatten().and_then(|pem| KeyPair::from_pem(&pem).ok());
         let pair = saved.map_or_else(|| Self::generate(data), Ok)?;
         let chain = vec![CertificateParams::default().self_signed(&pair)?.der().clone()];
-        let certified = CertifiedKey::from_der(chain, PrivateKeyDer::Pkcs8(pair.serialize_der().into()), &default_provider())?;
-        Ok(Self { hash: PublicKey::new(pair.subject_public_key_info()).hash, certificate: Arc::new(certified.into()) })
+        let certified = CertifiedKey::from_der(
+            chain,
+            PrivateKeyDer::Pkcs8(pair.serialize_der().into()),
+            &default_provider(),
+        )?;
+        Ok(Self {
+            hash: PublicKey::new(pair.subject_public_key_info()).hash,
+            certificate: Arc::new(certified.into()),
+        })
     }
 
     fn generate(data: &Path) -> Result<KeyPair, IdentityError> {
@@ -59,7 +69,9 @@ impl PeerKey {
 
     /// TLS toward the one agent whose key has the hash `peer`.
     pub fn client_config(&self, peer: Digest) -> ClientConfig {
-        connecting(PinnedKey(peer), |builder| builder.with_client_cert_resolver(self.certificate.clone()))
+        connecting(PinnedKey(peer), |builder| {
+            builder.with_client_cert_resolver(self.certificate.clone())
+        })
     }
 }
 
@@ -67,8 +79,16 @@ impl PeerKey {
 struct PinnedKey(Digest);
 
 impl Trust for PinnedKey {
-    fn check(&self, leaf: &CertificateDer<'_>, _: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
+    fn check(
+        &self,
+        leaf: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+    ) -> Result<(), rustls::Error> {
         let is_pinned = PublicKey::of(leaf).is_ok_and(|key| key.hash == self.0);
-        if is_pinned { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
+        if is_pinned {
+            Ok(())
+        } else {
+            Err(CertificateError::ApplicationVerificationFailure.into())
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! The protocol names that a client offers in its TLS hello on the API port. They choose threads, and prove nothing.
+//! The protocol names that a client offers in its TLS hello on the API port. They choose threads,
+//! and prove nothing.
 
 /// HTTP/1.1, which machines speak.
 pub const HTTP1: &[u8] = b"http/1.1";

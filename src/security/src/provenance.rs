@@ -1,4 +1,5 @@
-//! Signs statements of in-toto in DSSE envelopes with Ed25519, and verifies them. Knows nothing of what they state.
+//! Signs statements of in-toto in DSSE envelopes with Ed25519, and verifies them. Knows nothing of
+//! what they state.
 
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -42,7 +43,8 @@ struct Signature {
     sig: String,
 }
 
-/// The cluster's signing key. It follows from the seal key, so every server and every backup has it.
+/// The cluster's signing key. It follows from the seal key, so every server and every backup has
+/// it.
 pub struct SigningKey(Ed25519KeyPair);
 
 impl SigningKey {
@@ -63,31 +65,46 @@ impl SigningKey {
 
     /// The public key, as OpenSSL reads it.
     pub fn public_pem(&self) -> String {
-        format!("-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n", STANDARD.encode(self.public_der()))
+        format!(
+            "-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n",
+            STANDARD.encode(self.public_der())
+        )
     }
 
     /// Returns the envelope of `statement`, as one line of JSON.
     pub fn sign(&self, statement: &[u8]) -> String {
         let signature = json!({ "keyid": self.id(), "sig": STANDARD.encode(self.0.sign(&signed_bytes(statement))) });
-        format!("{}\n", json!({ "payloadType": PAYLOAD_TYPE, "payload": STANDARD.encode(statement), "signatures": [signature] }))
+        format!(
+            "{}\n",
+            json!({ "payloadType": PAYLOAD_TYPE, "payload": STANDARD.encode(statement), "signatures": [signature] })
+        )
     }
 }
 
 /// Returns the statement in `envelope`, if the owner of the key signed it.
 pub fn open_envelope(envelope: &[u8], public_pem: &[u8]) -> Result<Vec<u8>, EnvelopeError> {
     let key = key_in_pem(public_pem).ok_or(EnvelopeError::Key)?;
-    let envelope = serde_json::from_slice::<Envelope>(envelope).ok().filter(|envelope| envelope.payload_type == PAYLOAD_TYPE);
-    let Envelope { payload, signatures: [Signature { sig }], .. } = envelope.ok_or(EnvelopeError::Form)?;
+    let envelope = serde_json::from_slice::<Envelope>(envelope)
+        .ok()
+        .filter(|envelope| envelope.payload_type == PAYLOAD_TYPE);
+    let Envelope { payload, signatures: [Signature { sig }], .. } =
+        envelope.ok_or(EnvelopeError::Form)?;
     let (Ok(statement), Ok(signature)) = (STANDARD.decode(payload), STANDARD.decode(sig)) else {
         return Err(EnvelopeError::Form);
     };
-    UnparsedPublicKey::new(&ED25519, key).verify(&signed_bytes(&statement), &signature).map_err(|_| EnvelopeError::Signature)?;
+    UnparsedPublicKey::new(&ED25519, key)
+        .verify(&signed_bytes(&statement), &signature)
+        .map_err(|_| EnvelopeError::Signature)?;
     Ok(statement)
 }
 
 /// DSSE's pre-authentication encoding.
 fn signed_bytes(statement: &[u8]) -> Vec<u8> {
-    [format!("DSSEv1 {} {PAYLOAD_TYPE} {} ", PAYLOAD_TYPE.len(), statement.len()).as_bytes(), statement].concat()
+    [
+        format!("DSSEv1 {} {PAYLOAD_TYPE} {} ", PAYLOAD_TYPE.len(), statement.len()).as_bytes(),
+        statement,
+    ]
+    .concat()
 }
 
 #[cfg(test)]
@@ -97,8 +114,11 @@ mod tests {
 
     #[test]
     fn provenance_opens_only_unchanged_and_with_the_key_of_its_cluster() {
-        let key = |digit: &str| SigningKey::of(&SealKey::from_hex(&digit.repeat(64)).unwrap()).unwrap();
-        let open = |envelope: &str, digit: &str| open_envelope(envelope.as_bytes(), key(digit).public_pem().as_bytes());
+        let key =
+            |digit: &str| SigningKey::of(&SealKey::from_hex(&digit.repeat(64)).unwrap()).unwrap();
+        let open = |envelope: &str, digit: &str| {
+            open_envelope(envelope.as_bytes(), key(digit).public_pem().as_bytes())
+        };
         let envelope = key("1").sign(b"good");
         assert_eq!(open(&envelope, "1").unwrap(), b"good");
         assert_eq!(open(&envelope, "2"), Err(EnvelopeError::Signature));

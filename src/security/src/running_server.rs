@@ -1,5 +1,6 @@
-//! The server that runs on a data folder. It says there where it listens, and holds a lock that ends with its process, however
-//! that ends: a client on the same machine gives the folder's token to that server, and never to whoever took over its port.
+//! The server that runs on a data folder. It says there where it listens, and holds a lock that
+//! ends with its process, however that ends: a client on the same machine gives the folder's token
+//! to that server, and never to whoever took over its port.
 
 use std::{fs, io, io::Write as _, net::SocketAddr, os::unix::fs::OpenOptionsExt as _, path::Path};
 
@@ -18,11 +19,16 @@ const FILE: &str = "addr";
 pub fn announce(folder: &Path, listen: SocketAddr) -> io::Result<impl Send + use<>> {
     let is_any = listen.ip().is_unspecified();
     let here = if is_any { SocketAddr::from(([127, 0, 0, 1], listen.port())) } else { listen };
-    let file = fs::OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(folder.join(FILE))?;
+    let file = fs::OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(folder.join(FILE))?;
     fcntl(&file, FcntlArg::F_OFD_SETLK(&whole_file())).map_err(|errno| match errno {
-        Errno::EAGAIN | Errno::EACCES => {
-            io::Error::other("another server is using this folder; stop it, or name another with --data")
-        }
+        Errno::EAGAIN | Errno::EACCES => io::Error::other(
+            "another server is using this folder; stop it, or name another with --data",
+        ),
         errno => errno.into(),
     })?;
     file.set_len(0)?;
@@ -40,10 +46,16 @@ pub fn url(folder: &Path) -> Option<String> {
     is_running.then(|| says.trim().to_owned())
 }
 
-/// A lock of the open file description, as `fcntl(2)` has it: it can be asked about without being taken, so that a client that looks
-/// never stands in the way of a server that starts.
+/// A lock of the open file description, as `fcntl(2)` has it: it can be asked about without being
+/// taken, so that a client that looks never stands in the way of a server that starts.
 fn whole_file() -> libc::flock {
-    libc::flock { l_type: libc::F_WRLCK as _, l_whence: libc::SEEK_SET as _, l_start: 0, l_len: 0, l_pid: 0 }
+    libc::flock {
+        l_type: libc::F_WRLCK as _,
+        l_whence: libc::SEEK_SET as _,
+        l_start: 0,
+        l_len: 0,
+        l_pid: 0,
+    }
 }
 
 #[cfg(test)]
@@ -57,7 +69,10 @@ mod tests {
         assert_eq!(url(dir.path()), None);
         let running = announce(dir.path(), "0.0.0.0:7999".parse().unwrap()).unwrap();
         assert_eq!(url(dir.path()).as_deref(), Some("http://127.0.0.1:7999"));
-        assert!(announce(dir.path(), "127.0.0.1:7400".parse().unwrap()).is_err(), "a second one does not take its place");
+        assert!(
+            announce(dir.path(), "127.0.0.1:7400".parse().unwrap()).is_err(),
+            "a second one does not take its place"
+        );
         drop(running);
         assert_eq!(url(dir.path()), None, "who listens there now is somebody else");
     }

@@ -1,5 +1,5 @@
-//! The seal key, which every server has and state does not: it encrypts the secrets in state. A target has a key of the same
-//! kind for the secrets on its disk. Knows nothing of what they are.
+//! The seal key, which every server has and state does not: it encrypts the secrets in state. A
+//! target has a key of the same kind for the secrets on its disk. Knows nothing of what they are.
 
 use std::{
     path::Path,
@@ -48,11 +48,14 @@ impl SealKey {
         Self::from_hex(&identity_files::read(data, FILE)?.ok_or(IdentityError::SealKey)?)
     }
 
-    /// Reads the key of the target whose data folder is `data`. Makes one where it is missing or damaged. Blocking.
+    /// Reads the key of the target whose data folder is `data`. Makes one where it is missing or
+    /// damaged. Blocking.
     pub fn of_host(data: &Path) -> Result<Self, IdentityError> {
         static MAKING: Mutex<()> = Mutex::new(());
         let _one_at_a_time = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(key) = identity_files::read(data, HOST_FILE)?.and_then(|text| Self::from_hex(&text).ok()) {
+        if let Some(key) =
+            identity_files::read(data, HOST_FILE)?.and_then(|text| Self::from_hex(&text).ok())
+        {
             return Ok(key);
         }
         let key = Self::generate()?;
@@ -67,8 +70,10 @@ impl SealKey {
     /// Encrypts `secret` so that it opens only for the same `purpose`.
     pub fn seal(&self, purpose: &str, secret: &[u8]) -> Result<Vec<u8>, IdentityError> {
         let mut sealed = secret.to_vec();
-        let nonce =
-            self.cipher()?.seal_in_place_append_tag(Aad::from(purpose), &mut sealed).map_err(|_| IdentityError::SealKey)?;
+        let nonce = self
+            .cipher()?
+            .seal_in_place_append_tag(Aad::from(purpose), &mut sealed)
+            .map_err(|_| IdentityError::SealKey)?;
         let nonce: &[u8; NONCE_LEN] = nonce.as_ref();
         sealed.extend_from_slice(nonce);
         Ok(sealed)
@@ -76,10 +81,14 @@ impl SealKey {
 
     /// Decrypts what [`seal`](Self::seal) made. Fails if key, purpose or any byte differs.
     pub fn open(&self, purpose: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, IdentityError> {
-        let (sealed, nonce) = sealed.split_last_chunk::<NONCE_LEN>().ok_or(IdentityError::SealKey)?;
+        let (sealed, nonce) =
+            sealed.split_last_chunk::<NONCE_LEN>().ok_or(IdentityError::SealKey)?;
         let mut buffer = Zeroizing::new(sealed.to_vec());
-        let opened =
-            self.cipher()?.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(purpose), buffer.as_mut_slice());
+        let opened = self.cipher()?.open_in_place(
+            Nonce::assume_unique_for_key(*nonce),
+            Aad::from(purpose),
+            buffer.as_mut_slice(),
+        );
         Ok(Zeroizing::new(opened.map_err(|_| IdentityError::SealKey)?.to_vec()))
     }
 
@@ -90,20 +99,33 @@ impl SealKey {
     }
 
     /// Decrypts what [`seal_envelope`](Self::seal_envelope) made.
-    pub fn open_envelope(&self, purpose: &str, envelope: &[u8]) -> Result<Zeroizing<Vec<u8>>, IdentityError> {
-        let (own, sealed) = envelope.split_at_checked(SEALED_KEY_BYTES).ok_or(IdentityError::SealKey)?;
-        let own = <[u8; 32]>::try_from(self.open(purpose, own)?.as_slice()).map_err(|_| IdentityError::SealKey)?;
+    pub fn open_envelope(
+        &self,
+        purpose: &str,
+        envelope: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, IdentityError> {
+        let (own, sealed) =
+            envelope.split_at_checked(SEALED_KEY_BYTES).ok_or(IdentityError::SealKey)?;
+        let own = <[u8; 32]>::try_from(self.open(purpose, own)?.as_slice())
+            .map_err(|_| IdentityError::SealKey)?;
         Self(Zeroizing::new(own)).open(purpose, sealed)
     }
 
-    /// Turns the digest of a secret into one against which nobody without this key can test guesses.
+    /// Turns the digest of a secret into one against which nobody without this key can test
+    /// guesses.
     pub fn blind(&self, digest: Digest) -> Digest {
-        Digest::of(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), &digest.0).as_ref())
+        Digest::of(
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), &digest.0).as_ref(),
+        )
     }
 
     /// Derives 32 bytes for `purpose` alone, from which this key cannot be learned.
     pub(crate) fn derive(&self, purpose: &str) -> Zeroizing<Vec<u8>> {
-        Zeroizing::new(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), purpose.as_bytes()).as_ref().to_vec())
+        Zeroizing::new(
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), purpose.as_bytes())
+                .as_ref()
+                .to_vec(),
+        )
     }
 
     fn cipher(&self) -> Result<RandomizedNonceKey, IdentityError> {
@@ -122,11 +144,17 @@ mod tests {
         let envelope = SealKey::of_host(data.path()).unwrap().seal_envelope("a", b"value").unwrap();
         let (key, other) = (SealKey::of_host(data.path()).unwrap(), SealKey::generate().unwrap());
         assert_eq!(key.open_envelope("a", &envelope).unwrap().as_slice(), b"value");
-        assert!(key.open_envelope("b", &envelope).is_err() && other.open_envelope("a", &envelope).is_err());
+        assert!(
+            key.open_envelope("b", &envelope).is_err()
+                && other.open_envelope("a", &envelope).is_err()
+        );
         for place in 0..envelope.len() {
             let mut flipped = envelope.clone();
             flipped[place] ^= 1;
-            assert!(key.open_envelope("a", &flipped).is_err() && key.open_envelope("a", &envelope[..place]).is_err());
+            assert!(
+                key.open_envelope("a", &flipped).is_err()
+                    && key.open_envelope("a", &envelope[..place]).is_err()
+            );
         }
         assert_ne!(key.blind(Digest::default()), other.blind(Digest::default()));
     }

@@ -1,5 +1,5 @@
-//! The identity of a server, which also has the seal key and so signs for the cluster, its own certificates included. Knows nothing of
-//! consensus.
+//! The identity of a server, which also has the seal key and so signs for the cluster, its own
+//! certificates included. Knows nothing of consensus.
 
 use std::{
     fmt,
@@ -43,7 +43,8 @@ impl ServerIdentity {
         Self::certify_offline(data, &first, seal_key, id, 1)
     }
 
-    /// Makes `data` the folder of server `id` in `generation`, after a restore or recovery. Keeps a key that is there. Blocking.
+    /// Makes `data` the folder of server `id` in `generation`, after a restore or recovery. Keeps a
+    /// key that is there. Blocking.
     pub fn certify_offline(
         data: &Path,
         authority: &Authority,
@@ -52,23 +53,37 @@ impl ServerIdentity {
         generation: u64,
     ) -> Result<Self, IdentityError> {
         let key = MachineKey::open(data)?;
-        let credentials = authority::certify(authority, &seal_key, &key.public(), &Claims::of_server(id, generation), &[])?;
+        let credentials = authority::certify(
+            authority,
+            &seal_key,
+            &key.public(),
+            &Claims::of_server(id, generation),
+            &[],
+        )?;
         let identity = key.joined(JoinAnswer { credentials, seal_key: Some(seal_key.to_hex()) })?;
         Ok(Self { id, generation, identity, seal_key, data: data.to_owned() })
     }
 
-    /// Reads the identity in a server's data folder. None if it has neither founded nor joined a cluster. Blocking.
+    /// Reads the identity in a server's data folder. None if it has neither founded nor joined a
+    /// cluster. Blocking.
     pub fn load(data: &Path) -> Result<Option<Self>, IdentityError> {
         let Some(identity) = Identity::load(data)? else { return Ok(None) };
         let claims = identity.claims();
         let id = claims.server().ok_or(IdentityError::NoServer(claims.role))?;
-        Ok(Some(Self { id, generation: claims.generation, identity, seal_key: SealKey::load(data)?, data: data.to_owned() }))
+        Ok(Some(Self {
+            id,
+            generation: claims.generation,
+            identity,
+            seal_key: SealKey::load(data)?,
+            data: data.to_owned(),
+        }))
     }
 
     /// The CA that [`found`](Self::found) made here, if it did. Blocking.
     pub fn first_authority(&self) -> Result<Option<Authority>, IdentityError> {
         let text = read(&self.data, FOUNDING_FILE)?;
-        text.map(|text| serde_json::from_str(&text).map_err(|_| damaged(&self.data, FOUNDING_FILE))).transpose()
+        text.map(|text| serde_json::from_str(&text).map_err(|_| damaged(&self.data, FOUNDING_FILE)))
+            .transpose()
     }
 
     /// Makes the CA that takes the place of `present`.
@@ -77,26 +92,43 @@ impl ServerIdentity {
     }
 
     /// Certifies the key of another machine. The caller adds the addresses of the servers.
-    pub fn certify(&self, authority: &Authority, key: &PublicKey, claims: &Claims) -> Result<Credentials, IdentityError> {
+    pub fn certify(
+        &self,
+        authority: &Authority,
+        key: &PublicKey,
+        claims: &Claims,
+    ) -> Result<Credentials, IdentityError> {
         authority::certify(authority, &self.seal_key, key, claims, &[])
     }
 
-    /// Certifies this server anew, as reached by the names and addresses `hosts`. Needs no other server. Blocking.
+    /// Certifies this server anew, as reached by the names and addresses `hosts`. Needs no other
+    /// server. Blocking.
     pub fn renew(&self, authority: &Authority, hosts: &[String]) -> Result<(), IdentityError> {
-        let own = authority::certify(authority, &self.seal_key, &self.identity.public_key(), &self.identity.claims(), hosts)?;
+        let own = authority::certify(
+            authority,
+            &self.seal_key,
+            &self.identity.public_key(),
+            &self.identity.claims(),
+            hosts,
+        )?;
         self.identity.renewed(Credentials { servers: self.identity.credentials().servers, ..own })
     }
 
     /// Whether `chain` is a server's from the CA that this one trusts, or from a successor.
     pub fn is_signed(&self, chain: &[CertificateDer<'_>]) -> bool {
-        chain.split_first().is_some_and(|(leaf, issuers)| self.identity.check(leaf, issuers).is_ok())
+        chain
+            .split_first()
+            .is_some_and(|(leaf, issuers)| self.identity.check(leaf, issuers).is_ok())
     }
 
-    /// TLS for both sides of the peer port. It proves only that the other side has the key of its certificate: the caller must judge that
-    /// certificate before it sends or reads a byte.
+    /// TLS for both sides of the peer port. It proves only that the other side has the key of its
+    /// certificate: the caller must judge that certificate before it sends or reads a byte.
     pub fn peer_configs(&self) -> (ServerConfig, ClientConfig) {
         let own = Arc::new(self.identity.clone());
-        (accepting(own.clone(), true), connecting(JudgedAfterHandshake, |builder| builder.with_client_cert_resolver(own)))
+        (
+            accepting(own.clone(), true),
+            connecting(JudgedAfterHandshake, |builder| builder.with_client_cert_resolver(own)),
+        )
     }
 }
 

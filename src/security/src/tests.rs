@@ -15,7 +15,9 @@ use swell_model::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::{Identity, JoinToken, MachineKey, SealKey, ServerIdentity, certificate::PublicKey, tls};
+use crate::{
+    Identity, JoinToken, MachineKey, SealKey, ServerIdentity, certificate::PublicKey, tls,
+};
 
 fn founded() -> (TempDir, ServerIdentity, Authority) {
     let data = tempdir().unwrap();
@@ -26,15 +28,27 @@ fn founded() -> (TempDir, ServerIdentity, Authority) {
 }
 
 fn agent(server: &ServerIdentity, authority: &Authority, key: MachineKey) -> Identity {
-    let credentials =
-        server.certify(authority, &key.public(), &Claims { role: Role::Agent, name: "web".into(), generation: 1 }).unwrap();
+    let credentials = server
+        .certify(
+            authority,
+            &key.public(),
+            &Claims { role: Role::Agent, name: "web".into(), generation: 1 },
+        )
+        .unwrap();
     key.joined(JoinAnswer { credentials, seal_key: None }).unwrap()
 }
 
 /// The key that the client proved.
-fn handshake(client: &ClientConfig, server: impl ResolvesServerCert + 'static) -> Result<Option<PublicKey>, rustls::Error> {
-    let mut from = Connection::from(ClientConnection::new(Arc::new(client.clone()), "any.test".try_into().unwrap())?);
-    let mut to = Connection::from(ServerConnection::new(Arc::new(tls::server_config(Arc::new(server))))?);
+fn handshake(
+    client: &ClientConfig,
+    server: impl ResolvesServerCert + 'static,
+) -> Result<Option<PublicKey>, rustls::Error> {
+    let mut from = Connection::from(ClientConnection::new(
+        Arc::new(client.clone()),
+        "any.test".try_into().unwrap(),
+    )?);
+    let mut to =
+        Connection::from(ServerConnection::new(Arc::new(tls::server_config(Arc::new(server))))?);
     for _flight in 0..4 {
         let mut bytes = Vec::new();
         from.write_tls(&mut bytes).unwrap();
@@ -57,33 +71,54 @@ fn certified(identity: &Identity) -> CertifiedKey {
 fn nobody_passes_for_a_server_or_for_a_machine_without_its_key() {
     let ((_data, server, authority), (_other_data, other, _)) = (founded(), founded());
     let key = MachineKey::in_memory().unwrap();
-    assert_eq!(handshake(&key.client_config(authority.hash).unwrap(), server.identity.clone()), Ok(Some(key.public())));
-    let (agent, pinned) = (agent(&server, &authority, key), tls::pinned_client_config(authority.hash));
+    assert_eq!(
+        handshake(&key.client_config(authority.hash).unwrap(), server.identity.clone()),
+        Ok(Some(key.public()))
+    );
+    let (agent, pinned) =
+        (agent(&server, &authority, key), tls::pinned_client_config(authority.hash));
     assert_eq!(handshake(&pinned, server.identity.clone()), Ok(None));
     let (real, stranger) = (certified(&server.identity), certified(&other.identity));
-    let with_real_issuers = |own: CertifiedKey| CertifiedKey::new([&own.cert[..], &real.cert[1..]].concat(), own.key);
+    let with_real_issuers =
+        |own: CertifiedKey| CertifiedKey::new([&own.cert[..], &real.cert[1..]].concat(), own.key);
     let copied = CertifiedKey::new(real.cert.clone(), Arc::clone(&stranger.key));
-    for impostor in [stranger.clone(), with_real_issuers(stranger.clone()), with_real_issuers(certified(&agent)), copied] {
+    for impostor in [
+        stranger.clone(),
+        with_real_issuers(stranger.clone()),
+        with_real_issuers(certified(&agent)),
+        copied,
+    ] {
         assert!(handshake(&pinned, SingleCertAndKey::from(impostor)).is_err());
     }
     let mut thief = pinned;
-    thief.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(certified(&agent).cert, stranger.key)));
+    thief.client_auth_cert_resolver =
+        Arc::new(SingleCertAndKey::from(CertifiedKey::new(certified(&agent).cert, stranger.key)));
     assert!(handshake(&thief, server.identity).is_err());
 }
 
 #[test]
 fn machine_follows_rotations_that_it_missed_and_then_distrusts_the_former_ca() {
     let (_data, server, mut authority) = founded();
-    let (agent, former) = (agent(&server, &authority, MachineKey::in_memory().unwrap()), certified(&server.identity));
+    let (agent, former) =
+        (agent(&server, &authority, MachineKey::in_memory().unwrap()), certified(&server.identity));
     let config = agent.client_config();
     for rotations in 1..=AUTHORITIES_KEPT {
         authority = server.next_authority(&authority).unwrap();
         server.renew(&authority, &[]).unwrap();
-        assert_eq!(handshake(&config, server.identity.clone()).is_ok(), rotations < AUTHORITIES_KEPT, "{rotations}");
+        assert_eq!(
+            handshake(&config, server.identity.clone()).is_ok(),
+            rotations < AUTHORITIES_KEPT,
+            "{rotations}"
+        );
     }
-    agent.renewed(server.certify(&authority, &agent.public_key(), &agent.claims()).unwrap()).unwrap();
+    agent
+        .renewed(server.certify(&authority, &agent.public_key(), &agent.claims()).unwrap())
+        .unwrap();
     assert_eq!(handshake(&config, server.identity.clone()), Ok(Some(agent.public_key())));
-    assert!(!server.is_signed(&former.cert) && handshake(&config, SingleCertAndKey::from(former)).is_err());
+    assert!(
+        !server.is_signed(&former.cert)
+            && handshake(&config, SingleCertAndKey::from(former)).is_err()
+    );
 }
 
 #[test]
@@ -92,9 +127,15 @@ fn identity_keeps_its_key_and_names_a_damaged_file() {
     let key = MachineKey::open(data.path()).unwrap().public();
     assert!(key.is_certifiable() && Identity::load(data.path()).unwrap().is_none());
     let joined = agent(&server, &authority, MachineKey::open(data.path()).unwrap());
-    assert!(joined.renewed(server.identity.credentials()).is_err(), "the certificate of another key");
+    assert!(
+        joined.renewed(server.identity.credentials()).is_err(),
+        "the certificate of another key"
+    );
     let loaded = Identity::load(data.path()).unwrap().unwrap();
-    assert_eq!((loaded.public_key(), loaded.claims().role, loaded.is_renewal_due()), (key, Role::Agent, false));
+    assert_eq!(
+        (loaded.public_key(), loaded.claims().role, loaded.is_renewal_due()),
+        (key, Role::Agent, false)
+    );
     fs::write(data.path().join("identity/credentials.json"), "{").unwrap();
     assert!(Identity::load(data.path()).unwrap_err().to_string().contains("credentials.json"));
 }
@@ -103,8 +144,14 @@ fn identity_keeps_its_key_and_names_a_damaged_file() {
 fn sealed_secret_opens_only_unchanged_with_its_key_and_purpose() {
     let key = SealKey::generate().unwrap();
     let sealed = key.seal("test", b"secret").unwrap();
-    assert_eq!(SealKey::from_hex(&key.to_hex()).unwrap().open("test", &sealed).unwrap().as_slice(), b"secret");
-    assert!(key.open("other", &sealed).is_err() && SealKey::generate().unwrap().open("test", &sealed).is_err());
+    assert_eq!(
+        SealKey::from_hex(&key.to_hex()).unwrap().open("test", &sealed).unwrap().as_slice(),
+        b"secret"
+    );
+    assert!(
+        key.open("other", &sealed).is_err()
+            && SealKey::generate().unwrap().open("test", &sealed).is_err()
+    );
     for at in 0..sealed.len() {
         let mut flipped = sealed.clone();
         flipped[at] ^= 1;
@@ -120,5 +167,8 @@ fn join_token_is_read_back_and_not_shown_in_logs() {
         servers: vec!["a.test:1".into(), "[::1]:2".into()],
     };
     assert_eq!(format!("{token}\n").parse::<JoinToken>().unwrap(), token);
-    assert!(token.to_string()[..84].parse::<JoinToken>().is_err() && !format!("{token:?}").contains("swell_"));
+    assert!(
+        token.to_string()[..84].parse::<JoinToken>().is_err()
+            && !format!("{token:?}").contains("swell_")
+    );
 }

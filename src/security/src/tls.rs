@@ -1,11 +1,12 @@
-//! TLS 1.3 for both ports and their clients. A handshake proves the key of a client and no more, so that one that is refused can be told
-//! why. Knows nothing of where certificates are kept, nor of ALPN.
+//! TLS 1.3 for both ports and their clients. A handshake proves the key of a client and no more, so
+//! that one that is refused can be told why. Knows nothing of where certificates are kept, nor of
+//! ALPN.
 
 use std::{fmt::Debug, sync::Arc};
 
 use rustls::{
-    ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, ServerConfig,
-    SignatureScheme,
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible,
+    ServerConfig, SignatureScheme,
     client::{
         Resumption, WantsClientCert,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -27,16 +28,23 @@ pub fn server_config(certificates: Arc<dyn ResolvesServerCert>) -> ServerConfig 
     accepting(certificates, false)
 }
 
-/// TLS of a client without a certificate, which trusts the servers of the CA with this hash at whatever address.
+/// TLS of a client without a certificate, which trusts the servers of the CA with this hash at
+/// whatever address.
 pub fn pinned_client_config(authority: Digest) -> ClientConfig {
     connecting(authority, |builder| builder.with_no_client_auth())
 }
 
-pub(crate) fn accepting(certificates: Arc<dyn ResolvesServerCert>, is_key_mandatory: bool) -> ServerConfig {
-    let verifier =
-        KeyVerifier { is_mandatory: is_key_mandatory, algorithms: default_provider().signature_verification_algorithms };
+pub(crate) fn accepting(
+    certificates: Arc<dyn ResolvesServerCert>,
+    is_key_mandatory: bool,
+) -> ServerConfig {
+    let verifier = KeyVerifier {
+        is_mandatory: is_key_mandatory,
+        algorithms: default_provider().signature_verification_algorithms,
+    };
     let builder = ServerConfig::builder_with_protocol_versions(&[&TLS13]);
-    let mut config = builder.with_client_cert_verifier(Arc::new(verifier)).with_cert_resolver(certificates);
+    let mut config =
+        builder.with_client_cert_verifier(Arc::new(verifier)).with_cert_resolver(certificates);
     config.send_tls13_tickets = 0;
     config
 }
@@ -45,9 +53,11 @@ pub(crate) fn connecting(
     trust: impl Trust,
     with_certificate: impl FnOnce(ConfigBuilder<ClientConfig, WantsClientCert>) -> ClientConfig,
 ) -> ClientConfig {
-    let verifier = ServerVerifier { trust, algorithms: default_provider().signature_verification_algorithms };
+    let verifier =
+        ServerVerifier { trust, algorithms: default_provider().signature_verification_algorithms };
     let builder = ClientConfig::builder_with_protocol_versions(&[&TLS13]);
-    let mut config = with_certificate(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)));
+    let mut config =
+        with_certificate(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)));
     // Without a name, a server shows the cluster's certificate also if it was given another.
     config.enable_sni = false;
     config.resumption = Resumption::disabled();
@@ -56,11 +66,16 @@ pub(crate) fn connecting(
 
 /// A client's judgment of a server's certificates.
 pub(crate) trait Trust: Debug + Send + Sync + 'static {
-    fn check(&self, leaf: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Result<(), Error>;
+    fn check(&self, leaf: &CertificateDer<'_>, issuers: &[CertificateDer<'_>])
+    -> Result<(), Error>;
 }
 
 impl Trust for Digest {
-    fn check(&self, leaf: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Result<(), Error> {
+    fn check(
+        &self,
+        leaf: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+    ) -> Result<(), Error> {
         verify_server(leaf, issuers, *self)
     }
 }
@@ -85,11 +100,21 @@ impl<T: Trust> ServerCertVerifier for ServerVerifier<T> {
         self.trust.check(leaf, issuers).map(|()| ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &DigitallySignedStruct) -> Signed {
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Signed {
         Err(PeerIncompatible::Tls12NotOffered.into())
     }
 
-    fn verify_tls13_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signature: &DigitallySignedStruct) -> Signed {
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Signed {
         verify_tls13_signature(message, leaf, signature, &self.algorithms)
     }
 
@@ -123,11 +148,21 @@ impl ClientCertVerifier for KeyVerifier {
         Ok(ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &DigitallySignedStruct) -> Signed {
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Signed {
         Err(PeerIncompatible::Tls12NotOffered.into())
     }
 
-    fn verify_tls13_signature(&self, message: &[u8], leaf: &CertificateDer<'_>, signature: &DigitallySignedStruct) -> Signed {
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Signed {
         verify_tls13_signature(message, leaf, signature, &self.algorithms)
     }
 

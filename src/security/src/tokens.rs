@@ -1,4 +1,5 @@
-//! Secrets of tokens: how they are made, hashed, and kept in files that only their owner reads. Knows nothing of what they prove.
+//! Secrets of tokens: how they are made, hashed, and kept in files that only their owner reads.
+//! Knows nothing of what they prove.
 
 use std::{
     fs, io,
@@ -31,7 +32,8 @@ pub enum TokensError {
     Random(getrandom::Error),
 }
 
-/// Makes a secret: `swell_ROLE_` and 64 hexadecimal digits. The prefix is for people and for scanners of leaks; it proves nothing.
+/// Makes a secret: `swell_ROLE_` and 64 hexadecimal digits. The prefix is for people and for
+/// scanners of leaks; it proves nothing.
 ///
 /// # Errors
 /// When the system has no randomness.
@@ -66,7 +68,8 @@ pub fn read(path: &Path) -> Result<Option<String>, TokensError> {
 /// # Errors
 /// When it cannot be written.
 pub fn write(path: &Path, secret: &str) -> Result<(), TokensError> {
-    Ok(files::replace(path, format!("{secret}\n").as_bytes(), Survives::PowerCuts).map_err(failed("write", path))?)
+    Ok(files::replace(path, format!("{secret}\n").as_bytes(), Survives::PowerCuts)
+        .map_err(failed("write", path))?)
 }
 
 #[cfg(test)]
@@ -78,7 +81,11 @@ mod tests {
     fn secret_is_read_back_unless_others_can_read_it() {
         let dir = tempfile::tempdir().unwrap();
         let (path, secret) = (dir.path().join("admin"), generate(Role::Admin).unwrap());
-        assert!(secret.starts_with("swell_admin_") && secret.len() > 70 && secret != generate(Role::Admin).unwrap());
+        assert!(
+            secret.starts_with("swell_admin_")
+                && secret.len() > 70
+                && secret != generate(Role::Admin).unwrap()
+        );
         assert_eq!(read(&path).unwrap(), None);
         write(&path, &secret).unwrap();
         assert_eq!(read(&path).unwrap(), Some(secret));

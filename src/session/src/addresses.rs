@@ -1,23 +1,35 @@
-//! Lists of servers: as text, and in the order in which a machine tries them. Knows nothing of connections.
+//! Lists of servers: as text, and in the order in which a machine tries them. Knows nothing of
+//! connections.
 
 /// The most servers that a machine learns.
 const SERVERS_MAX: usize = 32;
 const ADDRESS_BYTES_MAX: usize = 260;
 
-/// The addresses in `text`, a line for each. None if there is none: a machine never forgets all servers.
+/// The addresses in `text`, a line for each. None if there is none: a machine never forgets all
+/// servers.
 pub(crate) fn parse(text: &str) -> Option<Vec<String>> {
-    let servers: Vec<String> = text.lines().filter(|line| host(line).is_some()).take(SERVERS_MAX).map(str::to_owned).collect();
+    let servers: Vec<String> = text
+        .lines()
+        .filter(|line| host(line).is_some())
+        .take(SERVERS_MAX)
+        .map(str::to_owned)
+        .collect();
     (!servers.is_empty()).then_some(servers)
 }
 
 /// The host of a HOST:PORT. None for anything else, such as what would change the meaning of a URL.
 pub(crate) fn host(address: &str) -> Option<&str> {
     let (host, port) = address.rsplit_once(':')?;
-    let is_plain = !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
-    (is_plain && address.len() <= ADDRESS_BYTES_MAX && port.parse::<u16>().is_ok_and(|port| port > 0)).then_some(host)
+    let is_plain = !host.is_empty()
+        && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
+    (is_plain
+        && address.len() <= ADDRESS_BYTES_MAX
+        && port.parse::<u16>().is_ok_and(|port| port > 0))
+    .then_some(host)
 }
 
-/// Makes `order` hold the servers that are configured or learned. New ones go to its end, at random, so that a fleet spreads.
+/// Makes `order` hold the servers that are configured or learned. New ones go to its end, at
+/// random, so that a fleet spreads.
 pub(crate) fn update(order: &mut Vec<String>, configured: &[String], learned: &[String]) {
     order.retain(|server| configured.contains(server) || learned.contains(server));
     let known = order.len();

@@ -1,4 +1,5 @@
-//! How long an agent waits before it tries another session. Knows nothing of clocks and of why a session ended.
+//! How long an agent waits before it tries another session. Knows nothing of clocks and of why a
+//! session ended.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ const RETRY_AFTER_MAX: Millis = Millis::from_secs(600);
 /// The least wait, as a part of the longest: no agent spins.
 const WAIT_PART_MIN: f64 = 0.05;
 
-/// Bounds of the waits. Each wait is random, so that a fleet does not come back all at once: full jitter (Brooker, *Exponential Backoff and
-/// Jitter*, 2015). The methods take `random` from 0 to 1.
+/// Bounds of the waits. Each wait is random, so that a fleet does not come back all at once: full
+/// jitter (Brooker, *Exponential Backoff and Jitter*, 2015). The methods take `random` from 0 to 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {
     /// Longest wait just after a session was lost.
@@ -21,12 +22,13 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// 50,000 agents that lose their sessions at once come back as 10,000 a second, or about twice as many after an outage of some seconds.
-    /// Each is back before its target counts as lost.
+    /// 50,000 agents that lose their sessions at once come back as 10,000 a second, or about twice
+    /// as many after an outage of some seconds. Each is back before its target counts as lost.
     pub const AGENT: Self = Self { first: Millis::from_secs(5), most: Millis::from_secs(45) };
 
-    /// The wait of an agent that has had no session for `away`: at most as long again. It does not grow with the number of tries, since in a
-    /// large fleet some agents draw one short wait after another, and would stay away for most of a minute after an outage of two seconds.
+    /// The wait of an agent that has had no session for `away`: at most as long again. It does not
+    /// grow with the number of tries, since in a large fleet some agents draw one short wait after
+    /// another, and would stay away for most of a minute after an outage of two seconds.
     pub fn after_loss(self, away: Duration, random: f64) -> Duration {
         spread(away.max(self.first.as_duration()).min(self.most.as_duration()), random)
     }
@@ -67,7 +69,10 @@ mod tests {
     #[test]
     fn agent_is_back_before_its_target_counts_as_lost() {
         let longest = AGENT.after_loss(Duration::MAX, 1.0);
-        assert!(longest + 2 * Client::AGENT.step_timeout < swell_model::fleet::TARGET_GRACE.as_duration());
+        assert!(
+            longest + 2 * Client::AGENT.step_timeout
+                < swell_model::fleet::TARGET_GRACE.as_duration()
+        );
     }
 
     #[test]
@@ -102,7 +107,14 @@ mod tests {
             let wait = AGENT.after_busy(Millis::from_secs(20), random);
             assert!((20 * SECOND..=40 * SECOND).contains(&wait), "{wait:?}");
         }
-        assert_eq!(AGENT.after_busy(Millis(0), 1.0), 5 * SECOND, "spread also when it asks for nothing");
-        assert!(AGENT.after_busy(Millis(u64::MAX), 1.0) <= 2 * RETRY_AFTER_MAX.as_duration(), "bounded");
+        assert_eq!(
+            AGENT.after_busy(Millis(0), 1.0),
+            5 * SECOND,
+            "spread also when it asks for nothing"
+        );
+        assert!(
+            AGENT.after_busy(Millis(u64::MAX), 1.0) <= 2 * RETRY_AFTER_MAX.as_duration(),
+            "bounded"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! A machine's proof of who it is, and connections that show it. Knows nothing of which server is asked.
+//! A machine's proof of who it is, and connections that show it. Knows nothing of which server is
+//! asked.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -35,7 +36,8 @@ impl Credential {
     pub(crate) fn headers(&self) -> Result<HeaderMap, String> {
         let Self::Token(token) = self else { return Ok(HeaderMap::new()) };
         let bearer = HeaderValue::try_from(format!("Bearer {token}"));
-        let mut bearer = bearer.map_err(|_| "the token has characters that cannot be in a header".to_owned())?;
+        let mut bearer =
+            bearer.map_err(|_| "the token has characters that cannot be in a header".to_owned())?;
         bearer.set_sensitive(true);
         Ok(HeaderMap::from_iter([(AUTHORIZATION, bearer)]))
     }
@@ -46,7 +48,8 @@ impl Credential {
         let mut config = identity.client_config();
         config.alpn_protocols = vec![HTTP1.to_vec()];
         config.alpn_protocols.extend((role == Role::Agent).then(|| AGENT_SESSION.to_vec()));
-        let handshake = TlsConnector::from(Arc::new(config)).connect(stream.peer_addr()?.ip().into(), stream);
+        let handshake =
+            TlsConnector::from(Arc::new(config)).connect(stream.peer_addr()?.ip().into(), stream);
         Ok(Either::Right(Box::new(Box::pin(handshake).await?)))
     }
 
@@ -62,5 +65,8 @@ impl Credential {
 
 /// The settings of every HTTP client of a machine.
 pub(crate) fn http() -> ClientBuilder {
-    reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy().redirect(redirect::Policy::none())
+    reqwest::Client::builder()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .no_proxy()
+        .redirect(redirect::Policy::none())
 }

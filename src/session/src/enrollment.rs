@@ -25,7 +25,9 @@ const ANSWER_BYTES_MAX: usize = 256 << 10;
 pub enum JoinError {
     #[error("failed to join: {0}")]
     Refused(SessionError),
-    #[error("failed to join within a minute: {0}; check that the servers run, and that this machine reaches them")]
+    #[error(
+        "failed to join within a minute: {0}; check that the servers run, and that this machine reaches them"
+    )]
     Unavailable(SessionError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -42,20 +44,30 @@ impl JoinError {
     }
 }
 
-/// Joins the cluster of `token` with `key`, and saves the identity where the key is kept. The secret goes only to a server of that cluster.
+/// Joins the cluster of `token` with `key`, and saves the identity where the key is kept. The
+/// secret goes only to a server of that cluster.
 ///
 /// # Errors
 /// At once when the cluster refuses, and after a minute in which no server answered.
-pub async fn join(key: MachineKey, token: &JoinToken, applicant: Applicant) -> Result<Identity, JoinError> {
-    let http = credential::http().tls_backend_preconfigured(key.client_config(token.authority)?).build()?;
-    let (deadline, mut pause, mut servers) = (Instant::now() + JOIN_WITHIN, RETRY_AFTER.0, token.servers.clone());
+pub async fn join(
+    key: MachineKey,
+    token: &JoinToken,
+    applicant: Applicant,
+) -> Result<Identity, JoinError> {
+    let http = credential::http()
+        .tls_backend_preconfigured(key.client_config(token.authority)?)
+        .build()?;
+    let (deadline, mut pause, mut servers) =
+        (Instant::now() + JOIN_WITHIN, RETRY_AFTER.0, token.servers.clone());
     fastrand::shuffle(&mut servers);
     loop {
         let mut failed = None;
         for server in &servers {
             match ask::<JoinAnswer>(
                 server,
-                http.post(format!("https://{server}/v1/join")).bearer_auth(&token.secret).json(&applicant),
+                http.post(format!("https://{server}/v1/join"))
+                    .bearer_auth(&token.secret)
+                    .json(&applicant),
             )
             .await
             {
@@ -75,7 +87,11 @@ pub async fn join(key: MachineKey, token: &JoinToken, applicant: Applicant) -> R
 }
 
 /// Asks `server` for a new certificate, over a client that shows `identity`.
-pub(crate) async fn renew(http: &reqwest::Client, identity: Identity, server: &str) -> Result<(), SessionError> {
+pub(crate) async fn renew(
+    http: &reqwest::Client,
+    identity: Identity,
+    server: &str,
+) -> Result<(), SessionError> {
     let credentials = ask(server, http.post(format!("https://{server}/v1/renew"))).await?;
     match spawn_blocking(move || identity.renewed(credentials)).await {
         Ok(Err(error)) => tracing::warn!(%error, "failed to keep the renewed certificate"),
@@ -84,9 +100,13 @@ pub(crate) async fn renew(http: &reqwest::Client, identity: Identity, server: &s
     Ok(())
 }
 
-async fn ask<T: DeserializeOwned>(server: &str, request: RequestBuilder) -> Result<T, SessionError> {
+async fn ask<T: DeserializeOwned>(
+    server: &str,
+    request: RequestBuilder,
+) -> Result<T, SessionError> {
     let failed = |error| SessionError::of_request(server, error);
-    let (mut response, mut body) = (request.timeout(ANSWER_WITHIN).send().await.map_err(failed)?, Vec::new());
+    let (mut response, mut body) =
+        (request.timeout(ANSWER_WITHIN).send().await.map_err(failed)?, Vec::new());
     while body.len() <= ANSWER_BYTES_MAX
         && let Some(chunk) = response.chunk().await.map_err(failed)?
     {

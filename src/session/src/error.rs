@@ -46,7 +46,9 @@ pub enum SessionError {
     #[error("server {server} is unavailable: {reason}")]
     Unavailable { server: String, reason: String },
     /// Something else answers there.
-    #[error("server {server} answered {status} in place of a session; check that it is a server of the cluster")]
+    #[error(
+        "server {server} answered {status} in place of a session; check that it is a server of the cluster"
+    )]
     Status { server: String, status: StatusCode },
     /// The connection failed or broke.
     #[error("session with server {server} broke: {source}")]
@@ -67,7 +69,9 @@ pub enum SessionError {
     )]
     Message { server: String, reason: String },
     /// The server has no place for the session, or stops.
-    #[error("server {server} is overloaded or about to stop and asks to come back after {retry_after}")]
+    #[error(
+        "server {server} is overloaded or about to stop and asks to come back after {retry_after}"
+    )]
     Busy { server: String, retry_after: Millis },
 }
 
@@ -85,13 +89,19 @@ impl SessionError {
         let server = server.to_owned();
         match source {
             // The words of rustls for this lead to its manual.
-            tungstenite::Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => Self::Closed { server },
+            tungstenite::Error::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Self::Closed { server }
+            }
             source => Self::Broken { server, source: Box::new(source) },
         }
     }
 
     pub(crate) fn of_handshake(server: &str, error: io::Error) -> Self {
-        if is_foreign(&error) { Self::Foreign { server: server.to_owned() } } else { Self::broken(server, error.into()) }
+        if is_foreign(&error) {
+            Self::Foreign { server: server.to_owned() }
+        } else {
+            Self::broken(server, error.into())
+        }
     }
 
     pub(crate) fn of_request(server: &str, error: reqwest::Error) -> Self {
@@ -106,13 +116,21 @@ impl SessionError {
     /// The error in an answer to a machine that showed its key.
     pub(crate) fn of_answer(server: &str, status: StatusCode, body: &[u8]) -> Self {
         let (server, problem) = (server.to_owned(), serde_json::from_slice::<Problem>(body).ok());
-        let may_pass = status.is_server_error() || problem.as_ref().is_some_and(|problem| problem.retryable);
-        let reason =
-            problem.map_or_else(|| status.to_string(), |Problem { code, detail, hint, .. }| format!("{detail} ({code}); {hint}"));
-        if may_pass { Self::Unavailable { server, reason } } else { Self::Refused { server, reason } }
+        let may_pass =
+            status.is_server_error() || problem.as_ref().is_some_and(|problem| problem.retryable);
+        let reason = problem.map_or_else(
+            || status.to_string(),
+            |Problem { code, detail, hint, .. }| format!("{detail} ({code}); {hint}"),
+        );
+        if may_pass {
+            Self::Unavailable { server, reason }
+        } else {
+            Self::Refused { server, reason }
+        }
     }
 
-    /// The more telling of the errors of two servers: the cluster's own answer, then its silence, then a stranger at a former address.
+    /// The more telling of the errors of two servers: the cluster's own answer, then its silence,
+    /// then a stranger at a former address.
     pub(crate) fn or(self, earlier: Option<Self>) -> Self {
         let rank = |error: &Self| match error {
             Self::Busy { .. } => 3,
@@ -122,17 +140,26 @@ impl SessionError {
         earlier.filter(|earlier| rank(earlier) > rank(&self)).unwrap_or(self)
     }
 
-    /// The outcome of asking `server` for a WebSocket, with a token of `token_role` or else with a key.
-    pub(crate) fn connecting(server: &str, token_role: Option<Role>, error: tungstenite::Error) -> Self {
+    /// The outcome of asking `server` for a WebSocket, with a token of `token_role` or else with a
+    /// key.
+    pub(crate) fn connecting(
+        server: &str,
+        token_role: Option<Role>,
+        error: tungstenite::Error,
+    ) -> Self {
         let tungstenite::Error::Http(response) = &error else { return Self::broken(server, error) };
         let (status, asked) = (response.status(), retry_after(response.headers()));
         let server = server.to_owned();
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => match token_role {
                 Some(role) => Self::Token { server, status, role },
-                None => Self::of_answer(&server, status, response.body().as_deref().unwrap_or_default()),
+                None => {
+                    Self::of_answer(&server, status, response.body().as_deref().unwrap_or_default())
+                }
             },
-            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS if let Some(retry_after) = asked => {
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS
+                if let Some(retry_after) = asked =>
+            {
                 Self::Busy { server, retry_after }
             }
             // Such as a server without a leader.
@@ -145,7 +172,11 @@ impl SessionError {
     pub fn needs_change(&self) -> bool {
         matches!(
             self,
-            Self::Configured { .. } | Self::Token { .. } | Self::Refused { .. } | Self::Foreign { .. } | Self::Status { .. }
+            Self::Configured { .. }
+                | Self::Token { .. }
+                | Self::Refused { .. }
+                | Self::Foreign { .. }
+                | Self::Status { .. }
         )
     }
 }
@@ -163,7 +194,8 @@ fn is_foreign(error: &(dyn Error + 'static)) -> bool {
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         Some(inner) => is_foreign(inner),
         None => {
-            matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))) || error.source().is_some_and(is_foreign)
+            matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_)))
+                || error.source().is_some_and(is_foreign)
         }
     }
 }
@@ -173,11 +205,16 @@ fn retry_after(headers: &HeaderMap) -> Option<Millis> {
     headers.get(RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Millis::from_secs)
 }
 
-/// What a server objects to in the hello of this `client`, such as `agent`, and what to do about it.
+/// What a server objects to in the hello of this `client`, such as `agent`, and what to do about
+/// it.
 pub fn refusal_text(refusal: &Refusal, client: &str) -> String {
     match refusal {
-        Refusal::NameInUse { by } => format!("another {client} at {by} has its name; rename one of the two"),
-        Refusal::AddressInUse { by } => format!("{by} has its address and ports; give this {client} others"),
+        Refusal::NameInUse { by } => {
+            format!("another {client} at {by} has its name; rename one of the two")
+        }
+        Refusal::AddressInUse { by } => {
+            format!("{by} has its address and ports; give this {client} others")
+        }
         Refusal::Version { server } => format!(
             "it speaks version {server} of the session protocol and this {client} version {PROTOCOL_VERSION}; upgrade the older of the two"
         ),
@@ -185,6 +222,8 @@ pub fn refusal_text(refusal: &Refusal, client: &str) -> String {
             "its state goes to {cluster} and this {client} follows {following}, so the cluster was restored from a backup or founded anew, \
              or is another one; if it is the right one, run `swell cluster recover` there"
         ),
-        Refusal::Rejected { code, reason } => format!("{reason} ({code}); correct the {client}'s configuration and restart it"),
+        Refusal::Rejected { code, reason } => {
+            format!("{reason} ({code}); correct the {client}'s configuration and restart it")
+        }
     }
 }

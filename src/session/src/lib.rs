@@ -1,4 +1,5 @@
-//! The side of agents, gateways, runners and their simulations toward the servers. Must not know what their messages say.
+//! The side of agents, gateways, runners and their simulations toward the servers. Must not know
+//! what their messages say.
 //!
 //! - `enrollment`: joining a cluster, and renewing the certificate
 //! - `credential`: a machine's proof of who it is, and connections that show it

@@ -1,5 +1,5 @@
-//! The servers as one machine knows them: those of its configuration and those that it learned, tried in turn. Keeps its certificate
-//! fresh. Must not know how long to wait when none answers.
+//! The servers as one machine knows them: those of its configuration and those that it learned,
+//! tried in turn. Keeps its certificate fresh. Must not know how long to wait when none answers.
 
 use std::{
     convert::Infallible,
@@ -56,17 +56,27 @@ impl Servers {
     /// # Errors
     /// When one is not on loopback: the token would cross the network unencrypted.
     pub fn local(configured: Vec<String>, token: &str) -> Result<Self, SessionError> {
-        if let Some(server) = configured.iter().find(|server| !addresses::host(server).is_some_and(is_loopback)) {
+        if let Some(server) =
+            configured.iter().find(|server| !addresses::host(server).is_some_and(is_loopback))
+        {
             return Err(SessionError::NotLocal { server: server.clone() });
         }
-        Ok(Self { shared: Shared::new(Credential::Token(token.to_owned()), configured, Vec::new())?, _upkeep: None })
+        Ok(Self {
+            shared: Shared::new(Credential::Token(token.to_owned()), configured, Vec::new())?,
+            _upkeep: None,
+        })
     }
 
-    /// The servers of a machine that joined with the data folder `data`; `configured` ones are tried first.
+    /// The servers of a machine that joined with the data folder `data`; `configured` ones are
+    /// tried first.
     ///
     /// # Errors
     /// When no HTTP client can be made.
-    pub async fn joined(identity: Identity, configured: Vec<String>, data: &Path) -> Result<Self, SessionError> {
+    pub async fn joined(
+        identity: Identity,
+        configured: Vec<String>,
+        data: &Path,
+    ) -> Result<Self, SessionError> {
         let file = data.join(FILE);
         let saved = addresses::parse(&tokio::fs::read_to_string(&file).await.unwrap_or_default());
         let learned = saved.clone().unwrap_or_else(|| identity.credentials().servers);
@@ -75,19 +85,26 @@ impl Servers {
         Ok(Self { shared, _upkeep: Some(Arc::new(AbortOnDropHandle::new(upkeep))) })
     }
 
-    /// Opens a session with the first server that takes one. Each is asked once, that of the last session last.
+    /// Opens a session with the first server that takes one. Each is asked once, that of the last
+    /// session last.
     ///
     /// # Errors
     /// The most telling one, when none does.
-    pub async fn connect<In: DeserializeOwned, Out: Serialize>(&self, client: &Client) -> Result<Session<In, Out>, SessionError> {
+    pub async fn connect<In: DeserializeOwned, Out: Serialize>(
+        &self,
+        client: &Client,
+    ) -> Result<Session<In, Out>, SessionError> {
         let (mut failed, mut servers) = (None, self.shared.order().clone());
-        let last = servers.iter().position(|server| self.shared.present.borrow().as_ref() == Some(server));
+        let last =
+            servers.iter().position(|server| self.shared.present.borrow().as_ref() == Some(server));
         servers.rotate_left(last.map_or(0, |last| last + 1));
         for server in servers {
             match self.shared.open(client, &server).await {
                 Ok(mut session) => {
                     session.learned = Some(self.shared.learned.clone());
-                    self.shared.present.send_if_modified(|present| present.replace(server) != *present);
+                    self.shared
+                        .present
+                        .send_if_modified(|present| present.replace(server) != *present);
                     return Ok(session);
                 }
                 Err(error) => {
@@ -99,7 +116,8 @@ impl Servers {
         Err(failed.unwrap_or(SessionError::NoServers))
     }
 
-    /// A client whose requests show this machine's credential. Only for addresses from [`url`](Self::url).
+    /// A client whose requests show this machine's credential. Only for addresses from
+    /// [`url`](Self::url).
     pub fn http(&self) -> reqwest::Client {
         self.shared.http.clone()
     }
@@ -122,7 +140,8 @@ impl Servers {
         self.urls().into_iter().next().unwrap_or_default()
     }
 
-    /// Completes when a session is opened with another server: requests to the one before may never be answered.
+    /// Completes when a session is opened with another server: requests to the one before may never
+    /// be answered.
     pub async fn moved(&self) {
         self.shared.present.subscribe().changed().await.ok();
     }
@@ -135,11 +154,24 @@ impl fmt::Debug for Servers {
 }
 
 impl Shared {
-    fn new(credential: Credential, configured: Vec<String>, learned: Vec<String>) -> Result<Arc<Self>, SessionError> {
-        let server = configured.iter().chain(&learned).next().cloned().ok_or(SessionError::NoServers)?;
-        let http = credential.http().map_err(|reason| SessionError::Configured { server, reason })?;
+    fn new(
+        credential: Credential,
+        configured: Vec<String>,
+        learned: Vec<String>,
+    ) -> Result<Arc<Self>, SessionError> {
+        let server =
+            configured.iter().chain(&learned).next().cloned().ok_or(SessionError::NoServers)?;
+        let http =
+            credential.http().map_err(|reason| SessionError::Configured { server, reason })?;
         let (order, learned) = (Mutex::new(configured.clone()), watch::Sender::new(learned));
-        Ok(Arc::new(Self { credential, http, configured, learned, order, present: watch::Sender::new(None) }))
+        Ok(Arc::new(Self {
+            credential,
+            http,
+            configured,
+            learned,
+            order,
+            present: watch::Sender::new(None),
+        }))
     }
 
     fn order(&self) -> MutexGuard<'_, Vec<String>> {
@@ -151,7 +183,11 @@ impl Shared {
     fn present_first(&self) -> Vec<String> {
         let present = self.present.borrow().clone();
         let order = self.order();
-        present.iter().chain(order.iter().filter(|server| present.as_ref() != Some(server))).cloned().collect()
+        present
+            .iter()
+            .chain(order.iter().filter(|server| present.as_ref() != Some(server)))
+            .cloned()
+            .collect()
     }
 
     async fn open<In: DeserializeOwned, Out: Serialize>(
@@ -161,21 +197,33 @@ impl Shared {
     ) -> Result<Session<In, Out>, SessionError> {
         match (Session::connect(client, server, &self.credential).await, &self.credential) {
             // The certificate may have expired, whatever this machine's clock says.
-            (Err(SessionError::Refused { .. }), Credential::Key(identity)) => renew(&self.http, identity.clone(), server).await?,
+            (Err(SessionError::Refused { .. }), Credential::Key(identity)) => {
+                renew(&self.http, identity.clone(), server).await?
+            }
             (opened, _) => return opened,
         }
         Session::connect(client, server, &self.credential).await
     }
 
-    /// Saves the learned servers when they differ from those `saved`, and renews the certificate when it is due.
-    async fn keep_up(self: Arc<Self>, identity: Identity, file: PathBuf, mut saved: Option<Vec<String>>) -> Infallible {
+    /// Saves the learned servers when they differ from those `saved`, and renews the certificate
+    /// when it is due.
+    async fn keep_up(
+        self: Arc<Self>,
+        identity: Identity,
+        file: PathBuf,
+        mut saved: Option<Vec<String>>,
+    ) -> Infallible {
         let mut changes = self.learned.subscribe();
         loop {
             let learned = changes.borrow_and_update().clone();
             if saved.as_ref() != Some(&learned) {
                 let (file, text) = (file.clone(), learned.join("\n") + "\n");
-                match spawn_blocking(move || replace(&file, text.as_bytes(), Survives::PowerCuts)).await {
-                    Ok(Err(error)) => tracing::warn!(%error, "failed to save the addresses of the servers"),
+                match spawn_blocking(move || replace(&file, text.as_bytes(), Survives::PowerCuts))
+                    .await
+                {
+                    Ok(Err(error)) => {
+                        tracing::warn!(%error, "failed to save the addresses of the servers")
+                    }
                     _ => saved = Some(learned),
                 }
             }

@@ -1,6 +1,8 @@
-//! One session with one server: opens it, and carries messages within their time-outs. Must not know what they say.
+//! One session with one server: opens it, and carries messages within their time-outs. Must not
+//! know what they say.
 //!
-//! The protocol: a WebSocket, each of whose binary frames is one message in MessagePack. A text frame lists the servers, a line for each.
+//! The protocol: a WebSocket, each of whose binary frames is one message in MessagePack. A text
+//! frame lists the servers, a line for each.
 
 use std::{marker::PhantomData, time::Duration};
 
@@ -38,7 +40,8 @@ pub struct Client {
     pub message_bytes_max: usize,
     /// Time for connecting, and for each message to be taken by the network.
     pub step_timeout: Duration,
-    /// Bytes that are buffered for each direction before there is a message. None for the library's choice.
+    /// Bytes that are buffered for each direction before there is a message. None for the library's
+    /// choice.
     pub buffer_bytes: Option<usize>,
 }
 
@@ -53,11 +56,16 @@ impl Client {
     };
 
     /// Gateways accept routes of a whole fleet at once.
-    pub const GATEWAY: Self =
-        Self { role: Role::Gateway, path: "/v1/gateways/session", message_bytes_max: ROUTES_BYTES_MAX, ..Self::AGENT };
+    pub const GATEWAY: Self = Self {
+        role: Role::Gateway,
+        path: "/v1/gateways/session",
+        message_bytes_max: ROUTES_BYTES_MAX,
+        ..Self::AGENT
+    };
 
     /// Runners get their assignments, which are small.
-    pub const RUNNER: Self = Self { role: Role::Runner, path: "/v1/runners/session", ..Self::AGENT };
+    pub const RUNNER: Self =
+        Self { role: Role::Runner, path: "/v1/runners/session", ..Self::AGENT };
 
     fn config(&self) -> WebSocketConfig {
         let config = WebSocketConfig::default()
@@ -87,19 +95,35 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
     ///
     /// # Errors
     /// When the server cannot be reached in time, or does not open one.
-    pub async fn connect(client: &Client, server: &str, credential: &Credential) -> Result<Self, SessionError> {
+    pub async fn connect(
+        client: &Client,
+        server: &str,
+        credential: &Credential,
+    ) -> Result<Self, SessionError> {
         let connected = timeout(client.step_timeout, TcpStream::connect(server)).await;
         let stream = connected.map_err(|_| SessionError::timed_out(server, "connecting"))?;
         let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-        Self::over(client, server, stream.map_err(|error| SessionError::broken(server, error.into()))?, credential).await
+        Self::over(
+            client,
+            server,
+            stream.map_err(|error| SessionError::broken(server, error.into()))?,
+            credential,
+        )
+        .await
     }
 
     /// The same over a connection that is open already.
     ///
     /// # Errors
     /// When the server does not open a session in time.
-    pub async fn over(client: &Client, server: &str, stream: TcpStream, credential: &Credential) -> Result<Self, SessionError> {
-        let configured = |reason: String| SessionError::Configured { server: server.to_owned(), reason };
+    pub async fn over(
+        client: &Client,
+        server: &str,
+        stream: TcpStream,
+        credential: &Credential,
+    ) -> Result<Self, SessionError> {
+        let configured =
+            |reason: String| SessionError::Configured { server: server.to_owned(), reason };
         let request = format!("ws://{server}{}", client.path).into_client_request();
         let mut request = request.map_err(|error| configured(error.to_string()))?;
         request.headers_mut().extend(credential.headers().map_err(configured)?);
@@ -107,9 +131,14 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
         let stream = secured.map_err(|_| SessionError::timed_out(server, "the TLS handshake"))?;
         let stream = stream.map_err(|error| SessionError::of_handshake(server, error))?;
         let token_role = matches!(credential, Credential::Token(_)).then_some(client.role);
-        let opened = timeout(client.step_timeout, client_async_with_config(request, stream, Some(client.config()))).await;
+        let opened = timeout(
+            client.step_timeout,
+            client_async_with_config(request, stream, Some(client.config())),
+        )
+        .await;
         let opened = opened.map_err(|_| SessionError::timed_out(server, "opening the session"))?;
-        let (socket, _) = opened.map_err(|error| SessionError::connecting(server, token_role, error))?;
+        let (socket, _) =
+            opened.map_err(|error| SessionError::connecting(server, token_role, error))?;
         Ok(Self {
             server: server.to_owned(),
             socket,
@@ -130,7 +159,8 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
     /// # Errors
     /// When the network does not take it in time.
     pub async fn send(&mut self, message: &Out) -> Result<usize, SessionError> {
-        let frame = rmp_serde::to_vec_named(message).map_err(|error| SessionError::message(&self.server, error.to_string()))?;
+        let frame = rmp_serde::to_vec_named(message)
+            .map_err(|error| SessionError::message(&self.server, error.to_string()))?;
         let bytes = frame.len();
         match timeout(self.step_timeout, self.socket.send(Message::binary(frame))).await {
             Ok(Ok(())) => Ok(bytes),
@@ -146,14 +176,20 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
     pub async fn receive(&mut self) -> Result<Bytes, SessionError> {
         loop {
             let frame = timeout_at(self.silent_at, self.socket.next()).await;
-            let frame = frame.map_err(|_| SessionError::timed_out(&self.server, "waiting for a message"))?;
+            let frame = frame
+                .map_err(|_| SessionError::timed_out(&self.server, "waiting for a message"))?;
             self.silent_at = Instant::now() + SILENCE_MAX.as_duration();
             match frame {
                 Some(Ok(Message::Binary(bytes))) => return Ok(bytes),
-                Some(Ok(Message::Close(_))) | None => return Err(SessionError::Closed { server: self.server.clone() }),
+                Some(Ok(Message::Close(_))) | None => {
+                    return Err(SessionError::Closed { server: self.server.clone() });
+                }
                 Some(Ok(Message::Text(list))) => {
-                    if let Some((learned, servers)) = self.learned.as_ref().zip(addresses::parse(list.as_str())) {
-                        learned.send_if_modified(|known| std::mem::replace(known, servers) != *known);
+                    if let Some((learned, servers)) =
+                        self.learned.as_ref().zip(addresses::parse(list.as_str()))
+                    {
+                        learned
+                            .send_if_modified(|known| std::mem::replace(known, servers) != *known);
                     }
                 }
                 // Pings are answered by the library when it next reads or writes.
@@ -171,7 +207,8 @@ impl<In: DeserializeOwned, Out: Serialize> Session<In, Out> {
         decode(&self.server, frame)
     }
 
-    /// The same for a large message, whose decoding would keep this thread from other work for milliseconds.
+    /// The same for a large message, whose decoding would keep this thread from other work for
+    /// milliseconds.
     ///
     /// # Errors
     /// When it is of another protocol.

@@ -1,5 +1,6 @@
-//! Snapshots as folders: a checkpoint of the database in `db/`, and a manifest with the size and SHA-256 of each of its files.
-//! A snapshot counts once it was renamed to its log index. Knows nothing of how it is sent between servers.
+//! Snapshots as folders: a checkpoint of the database in `db/`, and a manifest with the size and
+//! SHA-256 of each of its files. A snapshot counts once it was renamed to its log index. Knows
+//! nothing of how it is sent between servers.
 
 use std::{
     fs::{self, File},
@@ -24,8 +25,8 @@ const MANIFEST: &str = "manifest.json";
 /// The version of the manifest's format.
 const FORMAT: u32 = 1;
 
-/// Snapshots kept: the one before the newest may just have been handed to a sender that has yet to open its files. Open files outlive
-/// their removal.
+/// Snapshots kept: the one before the newest may just have been handed to a sender that has yet to
+/// open its files. Open files outlive their removal.
 const KEPT: usize = 2;
 
 /// The files of a snapshot.
@@ -63,24 +64,34 @@ impl SnapshotDir {
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         let file = path.join(MANIFEST);
         let text = fs::read(&file).map_err(|error| StorageError::io("read", &file, &error))?;
-        let manifest: Manifest =
-            serde_json::from_slice(&text).map_err(|error| StorageError::damaged(&file, error.to_string()))?;
-        let outside = manifest.files.iter().find(|file| Path::new(&file.name).file_name() != Some(file.name.as_ref()));
+        let manifest: Manifest = serde_json::from_slice(&text)
+            .map_err(|error| StorageError::damaged(&file, error.to_string()))?;
+        let outside = manifest
+            .files
+            .iter()
+            .find(|file| Path::new(&file.name).file_name() != Some(file.name.as_ref()));
         match outside {
-            _ if manifest.format != FORMAT => Err(StorageError::damaged(&file, format!("unknown format {}", manifest.format))),
-            Some(outside) => Err(StorageError::damaged(&file, format!("`{}` is not the name of a file", outside.name))),
+            _ if manifest.format != FORMAT => {
+                Err(StorageError::damaged(&file, format!("unknown format {}", manifest.format)))
+            }
+            Some(outside) => Err(StorageError::damaged(
+                &file,
+                format!("`{}` is not the name of a file", outside.name),
+            )),
             None => Ok(Self { path: path.to_owned(), manifest }),
         }
     }
 
-    /// Begins a snapshot in `path` whose files come from elsewhere: the caller writes and syncs each.
+    /// Begins a snapshot in `path` whose files come from elsewhere: the caller writes and syncs
+    /// each.
     ///
     /// # Errors
     /// When the folder cannot be written, or [`SnapshotDir::open`] refuses the manifest.
     pub fn create(path: &Path, manifest: &Manifest) -> Result<Self, StorageError> {
         files::create_dir(&path.join(DATABASE))?;
         let file = path.join(MANIFEST);
-        let text = serde_json::to_vec_pretty(manifest).map_err(|error| StorageError::io("write", &file, &error.into()))?;
+        let text = serde_json::to_vec_pretty(manifest)
+            .map_err(|error| StorageError::io("write", &file, &error.into()))?;
         fs::write(&file, text).map_err(|error| StorageError::io("write", &file, &error))?;
         files::sync(&file)?;
         Self::open(path)
@@ -117,13 +128,17 @@ impl SnapshotDir {
     pub fn applied(&self) -> Result<Applied, StorageError> {
         let applied = applied_of_checkpoint(&self.path.join(DATABASE))?.unwrap_or_default();
         if applied.index != self.manifest.applied {
-            let cause = format!("its state is at {}, its manifest says {}", applied.index, self.manifest.applied);
+            let cause = format!(
+                "its state is at {}, its manifest says {}",
+                applied.index, self.manifest.applied
+            );
             return Err(StorageError::damaged(&self.path, cause));
         }
         Ok(applied)
     }
 
-    /// Reads every file and compares it with the manifest. For a snapshot that came over the network.
+    /// Reads every file and compares it with the manifest. For a snapshot that came over the
+    /// network.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] with the name of the first file that differs.
@@ -132,7 +147,10 @@ impl SnapshotDir {
             let path = self.file(&record.name);
             let (size, sha256) = hash(&path)?;
             if size != record.size || sha256 != record.sha256 {
-                let cause = format!("it has {size} bytes and {sha256}, not {} and {}", record.size, record.sha256);
+                let cause = format!(
+                    "it has {size} bytes and {sha256}, not {} and {}",
+                    record.size, record.sha256
+                );
                 return Err(StorageError::damaged(&path, cause));
             }
         }
@@ -143,9 +161,13 @@ impl SnapshotDir {
     fn verify_sizes(&self) -> Result<(), StorageError> {
         for record in &self.manifest.files {
             let path = self.file(&record.name);
-            let size = fs::metadata(&path).map_err(|error| StorageError::io("read", &path, &error))?.len();
+            let size =
+                fs::metadata(&path).map_err(|error| StorageError::io("read", &path, &error))?.len();
             if size != record.size {
-                return Err(StorageError::damaged(&path, format!("it has {size} bytes, not {}", record.size)));
+                return Err(StorageError::damaged(
+                    &path,
+                    format!("it has {size} bytes, not {}", record.size),
+                ));
             }
         }
         Ok(())
@@ -166,14 +188,16 @@ impl SnapshotDir {
         files::sync(to)
     }
 
-    /// The record of the file `name` where this snapshot has the very same one as `path`: a hard link to it, which never changes.
+    /// The record of the file `name` where this snapshot has the very same one as `path`: a hard
+    /// link to it, which never changes.
     fn record_of_same_file(&self, name: &str, path: &Path) -> Option<FileRecord> {
         if !never_changes(name) {
             return None;
         }
         let record = self.manifest.files.iter().find(|record| record.name == name)?;
         let (ours, theirs) = (fs::metadata(self.file(name)).ok()?, fs::metadata(path).ok()?);
-        let same = ours.dev() == theirs.dev() && ours.ino() == theirs.ino() && theirs.len() == record.size;
+        let same =
+            ours.dev() == theirs.dev() && ours.ino() == theirs.ino() && theirs.len() == record.size;
         same.then(|| record.clone())
     }
 
@@ -222,11 +246,15 @@ impl SnapshotStore {
     /// # Errors
     /// When its manifest is damaged.
     pub fn newest(&self) -> Result<Option<SnapshotDir>, StorageError> {
-        let newest = files::entries(&self.dir)?.into_iter().filter_map(|path| Some((index_of(&path)?, path))).max();
+        let newest = files::entries(&self.dir)?
+            .into_iter()
+            .filter_map(|path| Some((index_of(&path)?, path)))
+            .max();
         newest.map(|(_, path)| SnapshotDir::open(&path)).transpose()
     }
 
-    /// The first half of a snapshot: a checkpoint of what is applied now. To be called where nothing is applied beside it.
+    /// The first half of a snapshot: a checkpoint of what is applied now. To be called where
+    /// nothing is applied beside it.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -238,8 +266,8 @@ impl SnapshotStore {
         Ok(path)
     }
 
-    /// The second half: hashes the files that the newest snapshot does not have, and makes this one count. May run while the next
-    /// entries are applied.
+    /// The second half: hashes the files that the newest snapshot does not have, and makes this one
+    /// count. May run while the next entries are applied.
     ///
     /// # Errors
     /// When it cannot be read or written.
@@ -249,13 +277,16 @@ impl SnapshotStore {
         let before = self.newest()?;
         let mut records = Vec::new();
         for path in files::entries(&database)? {
-            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
+            let name =
+                path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
             // RocksDB's own diary, which even reading begins anew.
             if name.starts_with("LOG") {
                 files::remove(&path)?;
                 continue;
             }
-            if let Some(known) = before.as_ref().and_then(|before| before.record_of_same_file(&name, &path)) {
+            if let Some(known) =
+                before.as_ref().and_then(|before| before.record_of_same_file(&name, &path))
+            {
                 records.push(known);
                 continue;
             }
@@ -264,11 +295,13 @@ impl SnapshotStore {
             files::sync(&path)?;
             records.push(FileRecord { name, size, sha256 });
         }
-        SnapshotDir::create(unfinished, &Manifest { format: FORMAT, applied, files: records })?.sync_folders()?;
+        SnapshotDir::create(unfinished, &Manifest { format: FORMAT, applied, files: records })?
+            .sync_folders()?;
         self.publish(unfinished, applied)
     }
 
-    /// Makes a snapshot that came from another server, and was verified, count: from now on a restart may install it.
+    /// Makes a snapshot that came from another server, and was verified, count: from now on a
+    /// restart may install it.
     ///
     /// # Errors
     /// When it cannot be renamed.
@@ -291,7 +324,10 @@ impl SnapshotStore {
         swell_system::crash::point("storage::before_snapshot");
         files::rename(unfinished, &path)?;
         swell_system::crash::point("storage::after_snapshot");
-        let mut finished: Vec<_> = files::entries(&self.dir)?.into_iter().filter(|path| index_of(path).is_some()).collect();
+        let mut finished: Vec<_> = files::entries(&self.dir)?
+            .into_iter()
+            .filter(|path| index_of(path).is_some())
+            .collect();
         finished.truncate(finished.len().saturating_sub(KEPT));
         for old in finished {
             files::remove(&old)?;
@@ -300,7 +336,8 @@ impl SnapshotStore {
     }
 }
 
-/// Whether RocksDB writes a file of this name once and never again: a table file, which other databases may link.
+/// Whether RocksDB writes a file of this name once and never again: a table file, which other
+/// databases may link.
 fn never_changes(name: &str) -> bool {
     name.ends_with(".sst")
 }

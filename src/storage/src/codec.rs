@@ -1,16 +1,18 @@
-//! How keys and values are written as bytes. A change here is a change of the format on disk: the golden bytes in the tests
-//! notice it. Knows nothing of the database.
+//! How keys and values are written as bytes. A change here is a change of the format on disk: the
+//! golden bytes in the tests notice it. Knows nothing of the database.
 //!
-//! A value is the version of its format (one byte, 1) and MessagePack with the fields' names, so that a field with a default can
-//! be added without a new version.
+//! A value is the version of its format (one byte, 1) and MessagePack with the fields' names, so
+//! that a field with a default can be added without a new version.
 //!
 //! A key is its parts, one after the other. Bytes are ordered as the parts are:
 //! - a number is the byte 1 and eight bytes, the most significant first;
-//! - a text is the byte 2, its bytes, and a 0: so a text is before each longer one that begins with it. A 0 of its own is written
-//!   as 0 and 255, which no end of a text is followed by;
-//! - no part begins with a byte above 2, so a 3 ends the range of all keys that begin with some parts.
+//! - a text is the byte 2, its bytes, and a 0: so a text is before each longer one that begins with
+//!   it. A 0 of its own is written as 0 and 255, which no end of a text is followed by;
+//! - no part begins with a byte above 2, so a 3 ends the range of all keys that begin with some
+//!   parts.
 //!
-//! Every key has such bytes. A key that storage refused would be in the log already, and stop each server that applies it.
+//! Every key has such bytes. A key that storage refused would be in the log already, and stop each
+//! server that applies it.
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -53,7 +55,8 @@ pub enum CodecError {
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::with_capacity(VALUE_BYTES_USUAL);
     bytes.push(FORMAT);
-    rmp_serde::encode::write_named(&mut bytes, value).map_err(|error| CodecError::Unencodable(error.to_string()))?;
+    rmp_serde::encode::write_named(&mut bytes, value)
+        .map_err(|error| CodecError::Unencodable(error.to_string()))?;
     Ok(bytes)
 }
 
@@ -64,7 +67,9 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         None => Err(CodecError::Empty),
-        Some((&FORMAT, value)) => rmp_serde::from_slice(value).map_err(|error| CodecError::Undecodable(error.to_string())),
+        Some((&FORMAT, value)) => {
+            rmp_serde::from_slice(value).map_err(|error| CodecError::Undecodable(error.to_string()))
+        }
         Some((&format, _)) => Err(CodecError::UnknownFormat(format)),
     }
 }

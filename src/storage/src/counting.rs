@@ -1,5 +1,6 @@
-//! Tables that count what one `apply` reads and writes, so that a test and a benchmark see which command costs more in a larger fleet.
-//! Counts are exact and the same on every machine, as times are not. For tests and tools only.
+//! Tables that count what one `apply` reads and writes, so that a test and a benchmark see which
+//! command costs more in a larger fleet. Counts are exact and the same on every machine, as times
+//! are not. For tests and tools only.
 
 use std::{
     cell::Cell,
@@ -91,14 +92,23 @@ fn size<R: Serialize>(record: &R) -> u64 {
 impl<T: ReadTables> ReadTables for CountingTables<T> {
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError> {
         let found: Option<R> = self.tables.get(key)?;
-        self.count(Counts { gets: 1, read_bytes: found.as_ref().map_or(0, size), ..Counts::default() });
+        self.count(Counts {
+            gets: 1,
+            read_bytes: found.as_ref().map_or(0, size),
+            ..Counts::default()
+        });
         Ok(found)
     }
 
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
         let found: Vec<R> = self.tables.read_first(scan, limit)?;
         let read_bytes = found.iter().map(size).sum();
-        self.count(Counts { scans: 1, scanned_records: found.len() as u64, read_bytes, ..Counts::default() });
+        self.count(Counts {
+            scans: 1,
+            scanned_records: found.len() as u64,
+            read_bytes,
+            ..Counts::default()
+        });
         Ok(found)
     }
 }

@@ -1,5 +1,6 @@
-//! Tables of state as runs of encoded records, for backups: unlike files of the database, they are safe to read from anywhere, and equal
-//! tables give equal bytes. Knows nothing of where the runs go.
+//! Tables of state as runs of encoded records, for backups: unlike files of the database, they are
+//! safe to read from anywhere, and equal tables give equal bytes. Knows nothing of where the runs
+//! go.
 
 use rocksdb::{WriteBatch, WriteOptions};
 
@@ -9,11 +10,16 @@ use swell_model::tables::Table;
 /// A run ends with the record that brings it to this size.
 const RUN_BYTES: usize = 1 << 20;
 
-/// Calls `each` with the records of `table`, a run at a time: keys and values in turn, each after its length.
+/// Calls `each` with the records of `table`, a run at a time: keys and values in turn, each after
+/// its length.
 ///
 /// # Errors
 /// When the table is damaged, or `each` fails.
-pub fn export<E: From<StorageError>>(view: &View, table: Table, mut each: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+pub fn export<E: From<StorageError>>(
+    view: &View,
+    table: Table,
+    mut each: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
     let (db, snapshot) = view.snapshot();
     let mut records = snapshot.raw_iterator_cf_opt(db.family(table.name())?, rocks::once());
     let mut run = Vec::new();
@@ -40,7 +46,8 @@ pub fn import(db: &StateDb, table: Table, mut run: &[u8]) -> Result<(), StorageE
     let (family, mut batch) = (db.family(table.name())?, WriteBatch::default());
     while !run.is_empty() {
         let record = take_field(&mut run).zip(take_field(&mut run));
-        let (key, value) = record.ok_or_else(|| StorageError::damaged(db.path(), "a record to import is cut short"))?;
+        let (key, value) = record
+            .ok_or_else(|| StorageError::damaged(db.path(), "a record to import is cut short"))?;
         batch.put_cf(family, key, value);
     }
     let mut options = WriteOptions::default();
@@ -55,7 +62,9 @@ pub fn import(db: &StateDb, table: Table, mut run: &[u8]) -> Result<(), StorageE
 /// When the disk refuses.
 pub fn flush(db: &StateDb) -> Result<(), StorageError> {
     for table in Table::ALL {
-        db.rocks().flush_cf(db.family(table.name())?).map_err(|error| StorageError::rocks("write", db.path(), error))?;
+        db.rocks()
+            .flush_cf(db.family(table.name())?)
+            .map_err(|error| StorageError::rocks("write", db.path(), error))?;
     }
     Ok(())
 }

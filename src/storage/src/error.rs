@@ -86,7 +86,8 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// From RocksDB's error on the database in `path`. Its errors carry a kind and a text; the system's reasons are in the text.
+    /// From RocksDB's error on the database in `path`. Its errors carry a kind and a text; the
+    /// system's reasons are in the text.
     pub(super) fn rocks(tried: &'static str, path: &Path, error: rocksdb::Error) -> Self {
         let (path, kind, cause) = (path.to_owned(), error.kind(), error.into_string());
         let says = |text: &str| cause.contains(text);
@@ -101,7 +102,8 @@ impl StorageError {
         }
         if kind == rocksdb::ErrorKind::Corruption || says("No such file") || says("Corruption") {
             let named = says(&path.display().to_string());
-            let cause = if named { cause } else { format!("{cause}, in {}", write_ahead_logs(&path)) };
+            let cause =
+                if named { cause } else { format!("{cause}, in {}", write_ahead_logs(&path)) };
             return Self::Damaged { path, cause };
         }
         Self::Failed { tried, path, cause }
@@ -112,7 +114,9 @@ impl StorageError {
         let (path, cause) = (path.to_owned(), error.to_string());
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full { path, cause },
-            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => Self::Permission { path, cause },
+            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+                Self::Permission { path, cause }
+            }
             _ => Self::Failed { tried, path, cause },
         }
     }
@@ -122,7 +126,8 @@ impl StorageError {
     }
 }
 
-/// RocksDB names the table file that is damaged, but not the write-ahead log: seldom is there more than one with content.
+/// RocksDB names the table file that is damaged, but not the write-ahead log: seldom is there more
+/// than one with content.
 fn write_ahead_logs(path: &Path) -> String {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let logs = entries.filter(|entry| entry.metadata().is_ok_and(|metadata| metadata.len() > 0));
@@ -136,9 +141,9 @@ impl From<StorageError> for io::Error {
     fn from(error: StorageError) -> Self {
         let kind = match &error {
             StorageError::Locked { .. } => io::ErrorKind::ResourceBusy,
-            StorageError::Damaged { .. } | StorageError::LogLost { .. } | StorageError::StateBehindLog { .. } => {
-                io::ErrorKind::InvalidData
-            }
+            StorageError::Damaged { .. }
+            | StorageError::LogLost { .. }
+            | StorageError::StateBehindLog { .. } => io::ErrorKind::InvalidData,
             StorageError::Permission { .. } => io::ErrorKind::PermissionDenied,
             StorageError::Full { .. } => io::ErrorKind::StorageFull,
             StorageError::Failed { .. } => io::ErrorKind::Other,

@@ -1,4 +1,5 @@
-//! Files and folders, with errors that name them; whatever must survive a power loss is synced here.
+//! Files and folders, with errors that name them; whatever must survive a power loss is synced
+//! here.
 
 use std::{
     fs::{self, File},
@@ -26,13 +27,17 @@ pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
 pub(super) fn remove(path: &Path) -> Result<(), StorageError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(StorageError::io("remove", path, &error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(StorageError::io("remove", path, &error))
+        }
         _ => Ok(()),
     }
 }
 
 pub(super) fn sync(path: &Path) -> Result<(), StorageError> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(|error| StorageError::io("sync", path, &error))
+    File::open(path)
+        .and_then(|file| file.sync_all())
+        .map_err(|error| StorageError::io("sync", path, &error))
 }
 
 /// Renames, and returns once a power loss cannot undo it. Both must be in one folder.

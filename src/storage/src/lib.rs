@@ -1,4 +1,5 @@
-//! The RocksDB databases of a server (log, state, events), keys, codecs, checkpoints. Knows nothing of how servers agree.
+//! The RocksDB databases of a server (log, state, events), keys, codecs, checkpoints. Knows nothing
+//! of how servers agree.
 //!
 //! - `log`: the database `raft/`: the log and the vote
 //! - `state`: the database `state/`: entities, and the log index up to which entries were applied

@@ -1,14 +1,17 @@
 //! The database `raft/`: the log and the vote, as bytes. Knows nothing of any Raft library.
 //!
-//! A thread of its own writes. It drains its bounded queue into one batch, writes and syncs that once, and answers in the order of the
-//! queue: nothing is acknowledged before it is on disk, and no answer overtakes another. What is queued and not yet written is
-//! read from memory, so an entry can be read as soon as it is queued.
+//! A thread of its own writes. It drains its bounded queue into one batch, writes and syncs that
+//! once, and answers in the order of the queue: nothing is acknowledged before it is on disk, and
+//! no answer overtakes another. What is queued and not yet written is read from memory, so an entry
+//! can be read as soon as it is queued.
 //!
-//! The write-ahead log is opened in the mode `TolerateCorruptedTailRecords`: a record that the end of the file cuts off is what a
-//! kill in the middle of a write leaves; it was never acknowledged and is dropped. Anything else that is not as it was
-//! written, the last record's bytes included, is refused. (`AbsoluteConsistency` would refuse after every such kill;
-//! `PointInTime` would silently drop acknowledged entries behind a flipped byte.) What a cut file cannot show by itself, that
-//! acknowledged entries are missing, the node finds by comparing the log's end with state.
+//! The write-ahead log is opened in the mode `TolerateCorruptedTailRecords`: a record that the end
+//! of the file cuts off is what a kill in the middle of a write leaves; it was never acknowledged
+//! and is dropped. Anything else that is not as it was written, the last record's bytes included,
+//! is refused. (`AbsoluteConsistency` would refuse after every such kill; `PointInTime` would
+//! silently drop acknowledged entries behind a flipped byte.) What a cut file cannot show by
+//! itself, that acknowledged entries are missing, the node finds by comparing the log's end with
+//! state.
 
 use std::{
     ops::Range,
@@ -35,8 +38,8 @@ use writer::{Request, write};
 /// How many changes wait for the writer; further callers wait for a place.
 const QUEUE_MAX: usize = 1024;
 
-/// The log and the vote. Cheap to clone. Dropping the last clone waits until everything queued is written and the database is
-/// closed: its folder may be opened again, and the process may end.
+/// The log and the vote. Cheap to clone. Dropping the last clone waits until everything queued is
+/// written and the database is closed: its folder may be opened again, and the process may end.
 #[derive(Clone)]
 pub struct RaftLog {
     open: Arc<Open>,
@@ -61,7 +64,8 @@ impl Drop for Open {
 }
 
 impl RaftLog {
-    /// Opens the log in `path`, and makes an empty one where there is none. Reads all of it once, to find damage now.
+    /// Opens the log in `path`, and makes an empty one where there is none. Reads all of it once,
+    /// to find damage now.
     ///
     /// # Errors
     /// When it is damaged, in use, or may not be written.
@@ -69,7 +73,8 @@ impl RaftLog {
         files::create_dir(path)?;
         let mut options = rocks::options();
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-        let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, [ENTRIES, META]));
+        let db =
+            DB::open_cf_descriptors(&options, path, rocks::families(&options, [ENTRIES, META]));
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
         let shared = Shared {
             db: OpenDatabase::new(db),
@@ -82,7 +87,9 @@ impl RaftLog {
         };
         let mut state = State { vote: shared.meta(VOTE)?, ..State::default() };
         if let Some(value) = shared.meta(PURGED)? {
-            let (first, id) = value.split_at_checked(8).ok_or_else(|| shared.damaged("the purge point is cut short"))?;
+            let (first, id) = value
+                .split_at_checked(8)
+                .ok_or_else(|| shared.damaged("the purge point is cut short"))?;
             state.first = shared.index_of(first)?;
             state.purged = Some(id.to_vec());
         }
@@ -93,7 +100,9 @@ impl RaftLog {
         let shared = Arc::new(shared);
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
         let writing = Arc::clone(&shared);
-        let writer = thread::Builder::new().name("raft-log".into()).spawn(move || writer::run(&writing, requests));
+        let writer = thread::Builder::new()
+            .name("raft-log".into())
+            .spawn(move || writer::run(&writing, requests));
         let writer = writer.map_err(|error| StorageError::io("write", path, &error))?;
         Ok(Self { open: Arc::new(Open { shared, queue: Some(queue), writer: Some(writer) }) })
     }
@@ -148,11 +157,16 @@ impl RaftLog {
         self.on_disk(|_| Some(Change::Vote(vote))).await
     }
 
-    /// Appends `entries`, whose indexes must continue the log. Readable when this returns, on disk when `done` is called.
+    /// Appends `entries`, whose indexes must continue the log. Readable when this returns, on disk
+    /// when `done` is called.
     ///
     /// # Errors
     /// When there would be a hole, or the writer has ended.
-    pub async fn append(&self, entries: Vec<(u64, Vec<u8>)>, mut done: Done) -> Result<(), StorageError> {
+    pub async fn append(
+        &self,
+        entries: Vec<(u64, Vec<u8>)>,
+        mut done: Done,
+    ) -> Result<(), StorageError> {
         let permit = self.reserve().await?;
         let mut state = self.shared().state();
         let change = self.shared().appended(&mut state, entries)?;
@@ -165,12 +179,17 @@ impl RaftLog {
         Ok(())
     }
 
-    /// As [`RaftLog::append`], but writes on this thread where nothing else is to be written: no other thread has to wake up, which takes
-    /// about as long as the disk does. For a caller that has nothing to do before the entries are on disk.
+    /// As [`RaftLog::append`], but writes on this thread where nothing else is to be written: no
+    /// other thread has to wake up, which takes about as long as the disk does. For a caller that
+    /// has nothing to do before the entries are on disk.
     ///
     /// # Errors
     /// As those of [`RaftLog::append`].
-    pub async fn append_here(&self, entries: Vec<(u64, Vec<u8>)>, done: Done) -> Result<(), StorageError> {
+    pub async fn append_here(
+        &self,
+        entries: Vec<(u64, Vec<u8>)>,
+        done: Done,
+    ) -> Result<(), StorageError> {
         let shared = self.shared();
         if let Ok(mut failed) = shared.failed.try_lock() {
             let mut state = shared.state();
@@ -231,12 +250,15 @@ impl RaftLog {
         if start >= end {
             return Ok(Vec::new());
         }
-        let in_memory: Vec<Arc<[u8]>> = state.tail.range(start..end).map(|(_, entry)| Arc::clone(entry)).collect();
+        let in_memory: Vec<Arc<[u8]>> =
+            state.tail.range(start..end).map(|(_, entry)| Arc::clone(entry)).collect();
         let on_disk = start..end - in_memory.len() as u64;
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(on_disk.end.to_be_bytes());
-        // Made under the lock, so that it sees what is not in the tail and no later purge; it reads afterwards.
-        let mut iterator = self.shared().db.raw_iterator_cf_opt(self.shared().family(ENTRIES)?, options);
+        // Made under the lock, so that it sees what is not in the tail and no later purge; it reads
+        // afterwards.
+        let mut iterator =
+            self.shared().db.raw_iterator_cf_opt(self.shared().family(ENTRIES)?, options);
         drop(state);
 
         let mut entries = Vec::new();
@@ -245,8 +267,11 @@ impl RaftLog {
             iterator.seek(on_disk.start.to_be_bytes());
         }
         for index in on_disk {
-            let Some((key, value)) = iterator.item().filter(|(key, _)| *key == index.to_be_bytes()) else {
-                iterator.status().map_err(|error| StorageError::rocks("read", &self.shared().path, error))?;
+            let Some((key, value)) = iterator.item().filter(|(key, _)| *key == index.to_be_bytes())
+            else {
+                iterator
+                    .status()
+                    .map_err(|error| StorageError::rocks("read", &self.shared().path, error))?;
                 return Err(self.shared().damaged(format!("the log has no entry {index}")));
             };
             debug_assert_eq!(key.len(), 8);
@@ -267,7 +292,10 @@ impl RaftLog {
         Ok(entries)
     }
 
-    async fn on_disk(&self, change: impl FnOnce(&mut State) -> Option<Change>) -> Result<(), StorageError> {
+    async fn on_disk(
+        &self,
+        change: impl FnOnce(&mut State) -> Option<Change>,
+    ) -> Result<(), StorageError> {
         let permit = self.reserve().await?;
         let (done, written) = oneshot::channel();
         {

@@ -1,6 +1,7 @@
-//! A database that is open. It is closed completely before the process ends, or not at all: RocksDB keeps locks in globals, which are
-//! gone once the process runs its exit handlers, and a thread that takes one of them then aborts the process. What was written is
-//! safe without closing. Knows nothing of what the database holds.
+//! A database that is open. It is closed completely before the process ends, or not at all: RocksDB
+//! keeps locks in globals, which are gone once the process runs its exit handlers, and a thread
+//! that takes one of them then aborts the process. What was written is safe without closing. Knows
+//! nothing of what the database holds.
 
 use std::{
     mem::ManuallyDrop,
@@ -38,7 +39,8 @@ impl<D> OpenDatabase<D> {
     /// Takes over a database that was just opened.
     pub fn new(db: D) -> Self {
         static AT_EXIT: Once = Once::new();
-        // SAFETY: the handler neither unwinds nor calls `exit`. A refusal leaves the process as it is without a handler.
+        // SAFETY: the handler neither unwinds nor calls `exit`. A refusal leaves the process as it
+        // is without a handler.
         AT_EXIT.call_once(|| match unsafe { libc::atexit(finish_closings) } {
             0 => {}
             _ => tracing::warn!("failed to register an exit handler, a database that is closed late may abort the process"),
@@ -88,7 +90,10 @@ mod tests {
             let mut options = Options::default();
             options.create_if_missing(true);
             let open = |number: u32| {
-                OpenDatabase::new(DB::open(&options, std::path::Path::new(&folder).join(number.to_string())).unwrap())
+                OpenDatabase::new(
+                    DB::open(&options, std::path::Path::new(&folder).join(number.to_string()))
+                        .unwrap(),
+                )
             };
             let databases: Vec<_> = (0..40).map(open).collect();
             let (closing, has_begun) = mpsc::channel();
@@ -104,9 +109,17 @@ mod tests {
         for _ in 0..5 {
             let folder = tempfile::tempdir().unwrap();
             let name = thread::current().name().unwrap().to_owned();
-            let child = Command::new(env::current_exe().unwrap()).args(["--exact", &name]).env(CHILD, folder.path()).output();
+            let child = Command::new(env::current_exe().unwrap())
+                .args(["--exact", &name])
+                .env(CHILD, folder.path())
+                .output();
             let child = child.unwrap();
-            assert!(child.status.success(), "{}: {}", child.status, String::from_utf8_lossy(&child.stderr));
+            assert!(
+                child.status.success(),
+                "{}: {}",
+                child.status,
+                String::from_utf8_lossy(&child.stderr)
+            );
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Bugs that a test can switch on in storage and consensus, to prove that the test notices them. They work only with the cargo feature
-//! `planted-bugs`, which no build for users enables. Knows nothing of the tests.
+//! Bugs that a test can switch on in storage and consensus, to prove that the test notices them.
+//! They work only with the cargo feature `planted-bugs`, which no build for users enables. Knows
+//! nothing of the tests.
 
 /// A deliberate bug. The tests in `tests/system/planted_bugs.rs` must notice each one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,10 +14,12 @@ pub enum PlantedBug {
 }
 
 impl PlantedBug {
-    /// Whether a test has switched this bug on, with the setting `planted-bug::VARIANT` of `swell_system::crash`.
+    /// Whether a test has switched this bug on, with the setting `planted-bug::VARIANT` of
+    /// `swell_system::crash`.
     #[cfg(feature = "planted-bugs")]
     pub fn is_on(self) -> bool {
-        // `cargo xtask dist` refuses a program that contains this prefix, so no other code of the program may contain it.
+        // `cargo xtask dist` refuses a program that contains this prefix, so no other code of the
+        // program may contain it.
         swell_system::crash::setting(&format!("planted-bug::{self:?}")) != 0
     }
 

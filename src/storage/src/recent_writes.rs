@@ -1,5 +1,6 @@
-//! The records that were written last, for the one writer of state. Commands mostly read what commands shortly before them wrote, and
-//! RocksDB has to find that among all its versions. Knows nothing of the database.
+//! The records that were written last, for the one writer of state. Commands mostly read what
+//! commands shortly before them wrote, and RocksDB has to find that among all its versions. Knows
+//! nothing of the database.
 
 use std::collections::HashMap;
 
@@ -78,8 +79,11 @@ mod tests {
 
     #[test]
     fn recent_writes_are_bounded_and_never_older_than_the_last() {
-        let (mut recent, key) = (RecentWrites::default(), |number: u32| (Table::Tokens, number.to_be_bytes().to_vec()));
-        recent.extend((0..9999).map(|_| (key(0), Write::Put(vec![1; 1000]))).chain([(key(1), Write::Delete)]));
+        let (mut recent, key) =
+            (RecentWrites::default(), |number: u32| (Table::Tokens, number.to_be_bytes().to_vec()));
+        recent.extend(
+            (0..9999).map(|_| (key(0), Write::Put(vec![1; 1000]))).chain([(key(1), Write::Delete)]),
+        );
         assert_eq!((recent.writes.len(), recent.bytes), (2, 2 * (WRITE_BYTES + 4) + 1000));
         recent.extend([(key(0), Write::Put(vec![2; BYTES_MAX]))]);
         assert!(recent.get(&key(0)).is_none());

@@ -1,4 +1,5 @@
-//! Reads typed records from the database of state, by key or in order. Knows nothing of transactions and snapshots.
+//! Reads typed records from the database of state, by key or in order. Knows nothing of
+//! transactions and snapshots.
 
 use std::{cmp::Ordering, marker::PhantomData};
 
@@ -19,8 +20,14 @@ pub(super) fn decode<R: Record>(value: &[u8]) -> Result<R, TablesError> {
     codec::decode(value).map_err(|error| failed("read", R::TABLE, error))
 }
 
-pub(super) fn get<R: Record>(db: &DB, options: &ReadOptions, key: &[u8]) -> Result<Option<R>, TablesError> {
-    let value = db.get_pinned_cf_opt(family(db, R::TABLE)?, key, options).map_err(|error| failed("read", R::TABLE, error))?;
+pub(super) fn get<R: Record>(
+    db: &DB,
+    options: &ReadOptions,
+    key: &[u8],
+) -> Result<Option<R>, TablesError> {
+    let value = db
+        .get_pinned_cf_opt(family(db, R::TABLE)?, key, options)
+        .map_err(|error| failed("read", R::TABLE, error))?;
     value.map(|value| decode(&value)).transpose()
 }
 
@@ -50,7 +57,11 @@ impl KeyRange {
     }
 
     /// Opens a cursor at the record with which the scan begins.
-    pub fn cursor<R: Record>(self, db: &DB, mut options: ReadOptions) -> Result<Cursor<'_, R>, TablesError> {
+    pub fn cursor<R: Record>(
+        self,
+        db: &DB,
+        mut options: ReadOptions,
+    ) -> Result<Cursor<'_, R>, TablesError> {
         options.set_iterate_lower_bound(self.first);
         options.set_iterate_upper_bound(self.end);
         let mut iterator = db.raw_iterator_cf_opt(family(db, R::TABLE)?, options);
@@ -71,7 +82,10 @@ pub(super) struct Cursor<'a, R> {
 
 impl<R: Record> Cursor<'_, R> {
     /// Calls `each` with the bytes of every record that is left.
-    pub fn for_each_value(mut self, mut each: impl FnMut(&[u8]) -> Result<(), TablesError>) -> Result<(), TablesError> {
+    pub fn for_each_value(
+        mut self,
+        mut each: impl FnMut(&[u8]) -> Result<(), TablesError>,
+    ) -> Result<(), TablesError> {
         while let Some(value) = self.iterator.value() {
             each(value)?;
             self.advance();
@@ -79,12 +93,20 @@ impl<R: Record> Cursor<'_, R> {
         self.iterator.status().map_err(|error| failed("read", R::TABLE, error))
     }
 
-    /// Adds records to `found` until it has `limit` of them, the range ends, or the key `stop` is reached. A record under `stop` is skipped.
-    pub fn read_until(&mut self, stop: Option<&[u8]>, limit: usize, found: &mut Vec<R>) -> Result<(), TablesError> {
+    /// Adds records to `found` until it has `limit` of them, the range ends, or the key `stop` is
+    /// reached. A record under `stop` is skipped.
+    pub fn read_until(
+        &mut self,
+        stop: Option<&[u8]>,
+        limit: usize,
+        found: &mut Vec<R>,
+    ) -> Result<(), TablesError> {
         while found.len() < limit
             && let Some((key, value)) = self.iterator.item()
         {
-            match stop.map_or(Ordering::Less, |stop| if self.backwards { stop.cmp(key) } else { key.cmp(stop) }) {
+            match stop.map_or(Ordering::Less, |stop| {
+                if self.backwards { stop.cmp(key) } else { key.cmp(stop) }
+            }) {
                 Ordering::Less => found.push(decode(value)?),
                 Ordering::Equal => {}
                 Ordering::Greater => break,

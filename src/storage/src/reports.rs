@@ -1,12 +1,14 @@
-//! Decodes the reports of observations that are read in order. Most targets report of a pipeline what the one before does, and comparing bytes
-//! costs less than decoding them. Knows nothing of where the bytes come from.
+//! Decodes the reports of observations that are read in order. Most targets report of a pipeline
+//! what the one before does, and comparing bytes costs less than decoding them. Knows nothing of
+//! where the bytes come from.
 
 use serde::Deserialize as _;
 
 use super::codec::{self, CodecError, FORMAT};
 use swell_model::fleet::observation::{Observation, Report};
 
-/// What [`codec::encode`] writes of an [`Observation`] before its target, and between that and its report.
+/// What [`codec::encode`] writes of an [`Observation`] before its target, and between that and its
+/// report.
 const BEFORE_TARGET: &[u8] = b"\x84\xa6target";
 const BEFORE_REPORT: &[u8] = b"\xa6report";
 
@@ -19,7 +21,8 @@ pub(super) struct ReportDecoder {
 }
 
 impl ReportDecoder {
-    /// The target and the report of an encoded [`Observation`]. Bytes of another layout are decoded whole.
+    /// The target and the report of an encoded [`Observation`]. Bytes of another layout are decoded
+    /// whole.
     pub fn decode(&mut self, value: &[u8]) -> Result<(u32, &Report), CodecError> {
         let (target, report) = match (self.repeating_target(value), self.last.take()) {
             (Some(target), Some(last)) => (target, last),
@@ -35,7 +38,8 @@ impl ReportDecoder {
         Ok((target, self.last.insert(report)))
     }
 
-    /// The target of an observation that has the last report. MessagePack is prefix-free, so what follows the report does not matter.
+    /// The target of an observation that has the last report. MessagePack is prefix-free, so what
+    /// follows the report does not matter.
     fn repeating_target(&self, value: &[u8]) -> Option<u32> {
         let encoded = self.encoded.as_ref()?;
         let mut rest = value.strip_prefix(&[FORMAT])?.strip_prefix(BEFORE_TARGET)?;
@@ -58,11 +62,20 @@ mod tests {
         units::Timestamp,
     };
 
-    /// The bits of `variant` change the first field of its report, one in the middle, an optional one and the last.
+    /// The bits of `variant` change the first field of its report, one in the middle, an optional
+    /// one and the last.
     fn observation(target: u32, variant: u8) -> Observation {
         let has = |bit: u8| variant >> bit & 1 == 1;
         let (reason, hint, output) = Default::default();
-        let failure = TargetFailure { service: None, reason, hint, exit: None, probe: None, output, output_blob: None };
+        let failure = TargetFailure {
+            service: None,
+            reason,
+            hint,
+            exit: None,
+            probe: None,
+            output,
+            output_blob: None,
+        };
         let report = Report {
             pipeline: if has(0) { "shop" } else { "shop-2" }.parse().unwrap(),
             release: None,
@@ -72,7 +85,11 @@ mod tests {
             instances: Vec::new(),
             failure: has(3).then_some(failure),
         };
-        let origin = ReportOrigin { agent: AgentId(format!("agent-{target}")), incarnation: 1, sequence: target.into() };
+        let origin = ReportOrigin {
+            agent: AgentId(format!("agent-{target}")),
+            incarnation: 1,
+            sequence: target.into(),
+        };
         Observation { target, report, origin, at: Timestamp(target.into()) }
     }
 
@@ -89,7 +106,10 @@ mod tests {
             decoder.decode(&codec::encode(&observation(target, 0)).unwrap()).unwrap();
         }
         for target in [0, 127, 128, 256, 70_000, u32::MAX] {
-            assert_eq!(decoder.repeating_target(&codec::encode(&observation(target, 0)).unwrap()), Some(target));
+            assert_eq!(
+                decoder.repeating_target(&codec::encode(&observation(target, 0)).unwrap()),
+                Some(target)
+            );
         }
         assert!(decoder.decode(&codec::encode(&observation(2, 0)).unwrap()[..30]).is_err());
     }

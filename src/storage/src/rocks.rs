@@ -1,11 +1,13 @@
-//! What the databases share of RocksDB: options, and reading everything once. Knows nothing of the records.
+//! What the databases share of RocksDB: options, and reading everything once. Knows nothing of the
+//! records.
 
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRawIterator, LogLevel, Options,
-    ReadOptions,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType,
+    DBRawIterator, LogLevel, Options, ReadOptions,
 };
 
-/// Most files that one database keeps open: a process may have 20,000 descriptors, and connections need most of them.
+/// Most files that one database keeps open: a process may have 20,000 descriptors, and connections
+/// need most of them.
 const OPEN_FILES_MAX: i32 = 512;
 
 /// Most bytes of the memory tables of one database together.
@@ -28,11 +30,13 @@ pub(super) fn options() -> Options {
     options.set_arena_block_size(64 << 10);
     // A family that is seldom written would keep old write-ahead logs alive.
     options.set_max_total_wal_size(WAL_BYTES_MAX);
-    // There is one writer. Without others beside it, a key that follows the last one is inserted without a search.
+    // There is one writer. Without others beside it, a key that follows the last one is inserted
+    // without a search.
     options.set_allow_concurrent_memtable_write(false);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_max_background_jobs(2);
-    // A lost write-ahead log is noticed when the database is opened, a damaged table at the latest when it is read.
+    // A lost write-ahead log is noticed when the database is opened, a damaged table at the latest
+    // when it is read.
     options.set_paranoid_checks(true);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_log_level(LogLevel::Warn);
@@ -50,8 +54,12 @@ pub(super) fn options() -> Options {
     options
 }
 
-/// Column families with the database's own options, one cache for all of them. Opened by name alone they would have RocksDB's defaults.
-pub(super) fn families<'n>(options: &Options, names: impl IntoIterator<Item = &'n str>) -> Vec<ColumnFamilyDescriptor> {
+/// Column families with the database's own options, one cache for all of them. Opened by name alone
+/// they would have RocksDB's defaults.
+pub(super) fn families<'n>(
+    options: &Options,
+    names: impl IntoIterator<Item = &'n str>,
+) -> Vec<ColumnFamilyDescriptor> {
     names.into_iter().map(|name| ColumnFamilyDescriptor::new(name, options.clone())).collect()
 }
 
@@ -59,7 +67,10 @@ pub(super) fn families<'n>(options: &Options, names: impl IntoIterator<Item = &'
 const RECORDS_AT_ONCE: u64 = 1000;
 
 /// Reads the whole family while `go_on` says so; fails at the first damaged block.
-pub(super) fn verify(mut iterator: DBRawIterator<'_>, go_on: impl Fn() -> bool) -> Result<(), rocksdb::Error> {
+pub(super) fn verify(
+    mut iterator: DBRawIterator<'_>,
+    go_on: impl Fn() -> bool,
+) -> Result<(), rocksdb::Error> {
     let mut records: u64 = 0;
     iterator.seek_to_first();
     while iterator.valid() && (!records.is_multiple_of(RECORDS_AT_ONCE) || go_on()) {

@@ -1,14 +1,17 @@
-//! The database `state/`: entities, and the log index up to which entries were applied. Knows nothing of how servers agreed on it.
+//! The database `state/`: entities, and the log index up to which entries were applied. Knows
+//! nothing of how servers agreed on it.
 //!
-//! Each time a snapshot of another server is installed, a new generation of the database takes the old one's place: a folder
-//! with a higher number. Renaming it into `state/` is what makes it count; the highest number is the present one. Readers of the
-//! old one keep it until they are done.
+//! Each time a snapshot of another server is installed, a new generation of the database takes the
+//! old one's place: a folder with a higher number. Renaming it into `state/` is what makes it
+//! count; the highest number is the present one. Readers of the old one keep it until they are
+//! done.
 //!
-//! The write-ahead log is written and not synced: after a power loss a tail of it may be missing, and consensus applies that
-//! again. So the database is opened at the last consistent point (`PointInTime`): whatever remains is exactly what some prefix of
-//! the log led to, and how far it goes is in it. The node compares that with what the log still holds, and refuses when entries
-//! between are gone. Tolerating only an incomplete last record would refuse to start after many power losses, since blocks
-//! that were never synced reach the disk in any order.
+//! The write-ahead log is written and not synced: after a power loss a tail of it may be missing,
+//! and consensus applies that again. So the database is opened at the last consistent point
+//! (`PointInTime`): whatever remains is exactly what some prefix of the log led to, and how far it
+//! goes is in it. The node compares that with what the log still holds, and refuses when entries
+//! between are gone. Tolerating only an incomplete last record would refuse to start after many
+//! power losses, since blocks that were never synced reach the disk in any order.
 
 use std::{
     fs,
@@ -20,10 +23,14 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use rocksdb::{ColumnFamily, DB, DBCompactionStyle, DBRecoveryMode, Snapshot, WriteBatch, WriteOptions, checkpoint::Checkpoint};
+use rocksdb::{
+    ColumnFamily, DB, DBCompactionStyle, DBRecoveryMode, Snapshot, WriteBatch, WriteOptions,
+    checkpoint::Checkpoint,
+};
 
 use super::{
-    StateTx, StorageError, View, checkpoint::SnapshotDir, files, open_database::OpenDatabase, recent_writes::RecentWrites, rocks,
+    StateTx, StorageError, View, checkpoint::SnapshotDir, files, open_database::OpenDatabase,
+    recent_writes::RecentWrites, rocks,
 };
 use swell_model::tables::Table;
 
@@ -32,13 +39,15 @@ const APPLIED_INDEX: &[u8] = b"applied_index";
 const APPLIED: &[u8] = b"applied";
 const LOG_FLUSHED: &[u8] = b"log_flushed";
 
-/// A forward scan that skips so many deleted records makes RocksDB flush their table and compact them away. Tables that are queues, such as
-/// open builds and kept answers, would otherwise begin with a hundred thousand of them, which every scan skips.
+/// A forward scan that skips so many deleted records makes RocksDB flush their table and compact
+/// them away. Tables that are queues, such as open builds and kept answers, would otherwise begin
+/// with a hundred thousand of them, which every scan skips.
 const TOMBSTONES_MAX: usize = 2000;
 
-/// Tables whose keys rise and whose records stay for days. Compaction by levels merges no files whose keys do not overlap, so each flush
-/// would leave a small file. These have universal compaction, which is not for all: it keeps the deleted records of a queue that empties,
-/// and a merge may need as much free space as its table takes.
+/// Tables whose keys rise and whose records stay for days. Compaction by levels merges no files
+/// whose keys do not overlap, so each flush would leave a small file. These have universal
+/// compaction, which is not for all: it keeps the deleted records of a queue that empties, and a
+/// merge may need as much free space as its table takes.
 const APPENDED: [Table; 11] = [
     Table::ArchiveEntries,
     Table::ArtifactExpiries,
@@ -58,15 +67,17 @@ const APPENDED: [Table; 11] = [
 pub struct Applied {
     /// Index of the last log entry that was applied.
     pub index: u64,
-    /// Index of the last entry, up to [`Applied::index`], that this server's own log had on disk by then. It lags where the others
-    /// made a quorum without this server. A log that ends before it has lost entries; one that only ends before `index` has not.
-    /// `None` where that is not known: nothing was on disk, or state came as a snapshot of another server.
+    /// Index of the last entry, up to [`Applied::index`], that this server's own log had on disk by
+    /// then. It lags where the others made a quorum without this server. A log that ends before it
+    /// has lost entries; one that only ends before `index` has not. `None` where that is not known:
+    /// nothing was on disk, or state came as a snapshot of another server.
     pub log_flushed: Option<u64>,
     /// What consensus keeps beside the index (the entry's id, the membership), in its own encoding.
     pub details: Vec<u8>,
 }
 
-/// State as one write left it. All views until the next write share it, since taking a snapshot takes a lock of the whole database.
+/// State as one write left it. All views until the next write share it, since taking a snapshot
+/// takes a lock of the whole database.
 pub(super) struct Committed {
     pub applied: Option<Applied>,
     snapshot: Snapshot<'static>,
@@ -76,8 +87,10 @@ pub(super) struct Committed {
 
 impl Committed {
     fn new(db: &Arc<OpenDatabase<DB>>, applied: Option<Applied>) -> Arc<Self> {
-        // SAFETY: the database neither moves nor is closed while the snapshot exists: a clone of its `Arc` is dropped after the snapshot.
-        let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(db.snapshot()) };
+        // SAFETY: the database neither moves nor is closed while the snapshot exists: a clone of
+        // its `Arc` is dropped after the snapshot.
+        let snapshot =
+            unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(db.snapshot()) };
         Arc::new(Self { applied, snapshot, _db: Arc::clone(db) })
     }
 
@@ -115,29 +128,37 @@ impl StateDb {
     fn open(path: &Path) -> Result<Self, StorageError> {
         let failed = |error| StorageError::rocks("open", path, error);
         let flush_trigger = format!("memtable_op_scan_flush_trigger={TOMBSTONES_MAX}");
-        let mut options = rocks::options().get_options_from_string(flush_trigger).map_err(failed)?;
+        let mut options =
+            rocks::options().get_options_from_string(flush_trigger).map_err(failed)?;
         options.add_compact_on_deletion_collector_factory(TOMBSTONES_MAX, TOMBSTONES_MAX / 4, 0.0);
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        let others = Table::ALL.iter().filter(|table| !APPENDED.contains(table)).map(|table| table.name()).chain([META]);
+        let others = Table::ALL
+            .iter()
+            .filter(|table| !APPENDED.contains(table))
+            .map(|table| table.name())
+            .chain([META]);
         let mut families = rocks::families(&options, others);
         let mut merging = options.clone();
         merging.set_compaction_style(DBCompactionStyle::Universal);
         families.extend(rocks::families(&merging, APPENDED.map(Table::name)));
-        let db = Arc::new(OpenDatabase::new(DB::open_cf_descriptors(&options, path, families).map_err(failed)?));
+        let db = Arc::new(OpenDatabase::new(
+            DB::open_cf_descriptors(&options, path, families).map_err(failed)?,
+        ));
         let committed = ArcSwap::new(Committed::new(&db, read_applied(&db, path)?));
         let folder = GenerationFolder { path: path.to_owned(), is_retired: AtomicBool::new(false) };
         Ok(Self { committed, db, folder, recent_writes: Mutex::default() })
     }
 
-    /// Reads every record while `go_on` says so, so that a damaged block is found before somebody needs it. Takes as long as reading all
-    /// files once.
+    /// Reads every record while `go_on` says so, so that a damaged block is found before somebody
+    /// needs it. Takes as long as reading all files once.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] with the name of the first file that is not as it was written.
     pub fn verify(&self, go_on: impl Fn() -> bool) -> Result<(), StorageError> {
         for family in Table::ALL.iter().map(|table| table.name()).chain([META]) {
             let records = self.db.raw_iterator_cf_opt(self.family(family)?, rocks::once());
-            rocks::verify(records, &go_on).map_err(|error| StorageError::rocks("read", &self.folder.path, error))?;
+            rocks::verify(records, &go_on)
+                .map_err(|error| StorageError::rocks("read", &self.folder.path, error))?;
         }
         Ok(())
     }
@@ -157,10 +178,13 @@ impl StateDb {
     }
 
     pub(super) fn family(&self, name: &str) -> Result<&ColumnFamily, StorageError> {
-        self.db.cf_handle(name).ok_or_else(|| StorageError::damaged(&self.folder.path, format!("it has no column family {name}")))
+        self.db.cf_handle(name).ok_or_else(|| {
+            StorageError::damaged(&self.folder.path, format!("it has no column family {name}"))
+        })
     }
 
-    /// Begins a transaction. There is one writer: two at a time would overwrite each other's records.
+    /// Begins a transaction. There is one writer: two at a time would overwrite each other's
+    /// records.
     pub fn transaction(&self) -> StateTx<'_> {
         StateTx::new(self)
     }
@@ -174,14 +198,26 @@ impl StateDb {
         self.committed.load_full()
     }
 
-    /// Writes `batch`, after which state has come as far as `applied`, and shows it to later views. For the one writer.
-    pub(super) fn write(&self, batch: WriteBatch, options: &WriteOptions, applied: Option<Applied>) -> Result<(), StorageError> {
-        self.db.write_opt(batch, options).map_err(|error| StorageError::rocks("write", &self.folder.path, error))?;
+    /// Writes `batch`, after which state has come as far as `applied`, and shows it to later views.
+    /// For the one writer.
+    pub(super) fn write(
+        &self,
+        batch: WriteBatch,
+        options: &WriteOptions,
+        applied: Option<Applied>,
+    ) -> Result<(), StorageError> {
+        self.db
+            .write_opt(batch, options)
+            .map_err(|error| StorageError::rocks("write", &self.folder.path, error))?;
         self.committed.store(Committed::new(&self.db, applied));
         Ok(())
     }
 
-    pub(super) fn put_applied(&self, batch: &mut WriteBatch, applied: &Applied) -> Result<(), StorageError> {
+    pub(super) fn put_applied(
+        &self,
+        batch: &mut WriteBatch,
+        applied: &Applied,
+    ) -> Result<(), StorageError> {
         let meta = self.family(META)?;
         batch.put_cf(meta, APPLIED_INDEX, applied.index.to_be_bytes());
         match applied.log_flushed {
@@ -192,11 +228,16 @@ impl StateDb {
         Ok(())
     }
 
-    /// A snapshot says how far the log of the server that took it was on disk, which means nothing for this one.
+    /// A snapshot says how far the log of the server that took it was on disk, which means nothing
+    /// for this one.
     fn forget_flushed_log(&self) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         batch.delete_cf(self.family(META)?, LOG_FLUSHED);
-        self.write(batch, &WriteOptions::default(), self.applied().map(|applied| Applied { log_flushed: None, ..applied }))?;
+        self.write(
+            batch,
+            &WriteOptions::default(),
+            self.applied().map(|applied| Applied { log_flushed: None, ..applied }),
+        )?;
         self.sync()
     }
 
@@ -206,13 +247,15 @@ impl StateDb {
     /// When the disk refuses; nothing is known about it then, and the node must stop.
     pub fn sync(&self) -> Result<(), StorageError> {
         swell_system::crash::point("storage::before_state_sync");
-        self.db.flush_wal(true).map_err(|error| StorageError::rocks("sync", &self.folder.path, error))?;
+        self.db
+            .flush_wal(true)
+            .map_err(|error| StorageError::rocks("sync", &self.folder.path, error))?;
         swell_system::crash::point("storage::after_state_sync");
         Ok(())
     }
 
-    /// A copy of the database in the folder `to`, which must not exist, that shares the large files. Take it where nothing is
-    /// applied beside it.
+    /// A copy of the database in the folder `to`, which must not exist, that shares the large
+    /// files. Take it where nothing is applied beside it.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -223,8 +266,11 @@ impl StateDb {
 }
 
 fn read_applied(db: &DB, path: &Path) -> Result<Option<Applied>, StorageError> {
-    let meta = db.cf_handle(META).ok_or_else(|| StorageError::damaged(path, "it has no column family meta"))?;
-    let get = |key: &[u8]| db.get_cf(meta, key).map_err(|error| StorageError::rocks("read", path, error));
+    let meta = db
+        .cf_handle(META)
+        .ok_or_else(|| StorageError::damaged(path, "it has no column family meta"))?;
+    let get =
+        |key: &[u8]| db.get_cf(meta, key).map_err(|error| StorageError::rocks("read", path, error));
     let number = |bytes: Vec<u8>| match bytes.try_into() {
         Ok(bytes) => Ok(u64::from_be_bytes(bytes)),
         Err(_) => Err(StorageError::damaged(path, "the applied index has not eight bytes")),
@@ -240,10 +286,14 @@ fn read_applied(db: &DB, path: &Path) -> Result<Option<Applied>, StorageError> {
 /// When it cannot be opened.
 pub fn applied_of_checkpoint(path: &Path) -> Result<Option<Applied>, StorageError> {
     let mut options = rocksdb::Options::default();
-    // As the writer did. Otherwise RocksDB 11.8 tries to remove the logs that the manifest lists, which crashes a read-only open.
+    // As the writer did. Otherwise RocksDB 11.8 tries to remove the logs that the manifest lists,
+    // which crashes a read-only open.
     options.set_track_and_verify_wals_in_manifest(true);
     let db = DB::open_cf_for_read_only(&options, path, [META], false);
-    read_applied(&OpenDatabase::new(db.map_err(|error| StorageError::rocks("open", path, error))?), path)
+    read_applied(
+        &OpenDatabase::new(db.map_err(|error| StorageError::rocks("open", path, error))?),
+        path,
+    )
 }
 
 /// The present generation of the database, wherever it is used.
@@ -254,7 +304,8 @@ pub struct StateStore {
 }
 
 impl StateStore {
-    /// Opens the database in `dir`, and makes an empty one where there is none. Most damage is found only when it is read, or by
+    /// Opens the database in `dir`, and makes an empty one where there is none. Most damage is
+    /// found only when it is read, or by
     /// [`StateDb::verify`]: a start does not take longer because state is large.
     ///
     /// # Errors
@@ -292,8 +343,9 @@ impl StateStore {
         Arc::strong_count(&self.current)
     }
 
-    /// Puts the snapshot in the place of what is there. The snapshot's files remain as they are. Verify a snapshot that came over the
-    /// network first, with [`SnapshotDir::verify`]: this compares sizes only.
+    /// Puts the snapshot in the place of what is there. The snapshot's files remain as they are.
+    /// Verify a snapshot that came over the network first, with [`SnapshotDir::verify`]: this
+    /// compares sizes only.
     ///
     /// # Errors
     /// When the snapshot is damaged or cannot be copied: the present state remains.
@@ -312,7 +364,10 @@ impl StateStore {
         self.replace(|coming| StateDb::open(coming)?.sync())
     }
 
-    fn replace(&self, fill: impl FnOnce(&Path) -> Result<(), StorageError>) -> Result<(), StorageError> {
+    fn replace(
+        &self,
+        fill: impl FnOnce(&Path) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         let old = self.current();
         let generation = generation_of(old.path()).unwrap_or(0) + 1;
         let coming = self.dir.join(format!("coming-{generation}"));

@@ -1,5 +1,6 @@
-//! A transaction on state that reads its own writes: many commands, each undone alone when it is rejected. Writes stay in memory until the
-//! commit, so that a record which every command changes reaches the database once (docs/adr/0009-writes-of-a-batch-in-memory.md).
+//! A transaction on state that reads its own writes: many commands, each undone alone when it is
+//! rejected. Writes stay in memory until the commit, so that a record which every command changes
+//! reaches the database once (docs/adr/0009-writes-of-a-batch-in-memory.md).
 
 use std::{any::Any, collections::BTreeMap};
 
@@ -20,7 +21,8 @@ use swell_model::{
 /// Most positions in the log take fewer bytes of a batch.
 const POSITION_BYTES_USUAL: usize = 512;
 
-/// Changes that become visible together, or not at all when it is dropped without [`StateTx::commit`].
+/// Changes that become visible together, or not at all when it is dropped without
+/// [`StateTx::commit`].
 pub struct StateTx<'a> {
     db: &'a StateDb,
     read_options: ReadOptions,
@@ -36,10 +38,18 @@ pub struct StateTx<'a> {
 impl<'a> StateTx<'a> {
     pub(super) fn new(db: &'a StateDb) -> Self {
         let (writes, undo_log) = (BTreeMap::new(), Vec::new());
-        Self { db, read_options: ReadOptions::default(), writes, undo_log, cluster: None, written_bytes: 0 }
+        Self {
+            db,
+            read_options: ReadOptions::default(),
+            writes,
+            undo_log,
+            cluster: None,
+            written_bytes: 0,
+        }
     }
 
-    /// Sets where [`StateTx::rollback_to_savepoint`] goes back to. Until then that is the beginning of the transaction.
+    /// Sets where [`StateTx::rollback_to_savepoint`] goes back to. Until then that is the beginning
+    /// of the transaction.
     pub fn savepoint(&mut self) {
         self.undo_log.clear();
     }
@@ -60,8 +70,8 @@ impl<'a> StateTx<'a> {
         self.written_bytes
     }
 
-    /// Writes everything together with the position in the log that it brings state to. In the page cache when this returns, so
-    /// that it survives the process; on disk after [`StateDb::sync`].
+    /// Writes everything together with the position in the log that it brings state to. In the page
+    /// cache when this returns, so that it survives the process; on disk after [`StateDb::sync`].
     ///
     /// # Errors
     /// When it could not be written: nothing is visible then, and the node must stop.
@@ -91,20 +101,26 @@ impl<'a> StateTx<'a> {
 
 impl ReadTables for StateTx<'_> {
     fn get<R: Record>(&self, key: &Key) -> Result<Option<R>, TablesError> {
-        if let Some(cluster) = (&self.cluster as &dyn Any).downcast_ref::<Option<R>>().and_then(Option::as_ref)
+        if let Some(cluster) =
+            (&self.cluster as &dyn Any).downcast_ref::<Option<R>>().and_then(Option::as_ref)
             && key.0.is_empty()
         {
             return Ok(Some(cluster.clone()));
         }
         let key = (R::TABLE, encode_key(key));
-        let written = self.writes.get(&key).map(Write::record).or_else(|| self.db.recent_writes().get(&key).map(Write::record));
+        let written = self
+            .writes
+            .get(&key)
+            .map(Write::record)
+            .or_else(|| self.db.recent_writes().get(&key).map(Write::record));
         written.unwrap_or_else(|| records::get(self.db.rocks(), &self.read_options, &key.1))
     }
 
     /// Merges the writes of this transaction into what the database has.
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
         let Some(range) = KeyRange::of(scan) else { return Ok(Vec::new()) };
-        let mut writes = self.writes.range((R::TABLE, range.first.clone())..(R::TABLE, range.end.clone()));
+        let mut writes =
+            self.writes.range((R::TABLE, range.first.clone())..(R::TABLE, range.end.clone()));
         let mut stored = range.cursor::<R>(self.db.rocks(), ReadOptions::default())?;
         let mut found = Vec::new();
         loop {

@@ -15,8 +15,8 @@ use swell_model::{
     tables::{Key, ReadTables, Record, Scan, TablesError},
 };
 
-/// State as it was at one moment: what is applied later does not show. Cheap to clone. Drop it soon: it keeps old versions of records
-/// on disk.
+/// State as it was at one moment: what is applied later does not show. Cheap to clone. Drop it
+/// soon: it keeps old versions of records on disk.
 #[derive(Clone)]
 pub struct View {
     /// Before `db`, which may remove its folder when it is dropped.
@@ -47,7 +47,11 @@ impl View {
     }
 
     fn check_reader(&self) -> Result<(), TablesError> {
-        if self.reader.as_ref().is_some_and(|reader| reader.strong_count() == 0) { Err(TablesError::Abandoned) } else { Ok(()) }
+        if self.reader.as_ref().is_some_and(|reader| reader.strong_count() == 0) {
+            Err(TablesError::Abandoned)
+        } else {
+            Ok(())
+        }
     }
 
     fn read_options(&self) -> Result<ReadOptions, TablesError> {
@@ -66,7 +70,9 @@ impl ReadTables for View {
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
         let mut found = Vec::new();
         if let Some(range) = KeyRange::of(scan) {
-            range.cursor(self.db.rocks(), self.read_options()?)?.read_until(None, limit, &mut found)?;
+            range
+                .cursor(self.db.rocks(), self.read_options()?)?
+                .read_until(None, limit, &mut found)?;
         }
         Ok(found)
     }
@@ -80,7 +86,9 @@ impl ReadReports for View {
         options.fill_cache(false);
         range.cursor::<Observation>(self.db.rocks(), options)?.for_each_value(|value| {
             self.check_reader()?;
-            let (target, report) = decoder.decode(value).map_err(|error| records::failed("read", Observation::TABLE, error))?;
+            let (target, report) = decoder
+                .decode(value)
+                .map_err(|error| records::failed("read", Observation::TABLE, error))?;
             each(target, report);
             Ok(())
         })

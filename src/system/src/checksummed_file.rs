@@ -1,7 +1,8 @@
-//! Small files that hold one value and are the old one or the new one after a crash or a power cut at any moment. Blocking; knows
-//! nothing of what the values mean.
+//! Small files that hold one value and are the old one or the new one after a crash or a power cut
+//! at any moment. Blocking; knows nothing of what the values mean.
 //!
-//! The form: eight magic bytes that name the kind of file, the SHA-256 of what follows, the value as MessagePack with field names.
+//! The form: eight magic bytes that name the kind of file, the SHA-256 of what follows, the value
+//! as MessagePack with field names.
 
 use std::{
     fs, io,
@@ -40,7 +41,8 @@ pub enum Error {
 /// Reads the value of the file at `path`; `None` when there is no such file.
 ///
 /// # Errors
-/// [`Error::File`] when it cannot be read; [`Error::Damaged`] when magic bytes, checksum or value are not as saved.
+/// [`Error::File`] when it cannot be read; [`Error::Damaged`] when magic bytes, checksum or value
+/// are not as saved.
 pub fn load<T: DeserializeOwned>(path: &Path, magic: &Magic) -> Result<Option<T>, Error> {
     let damaged = |reason: String| Error::Damaged { path: path.to_owned(), reason };
     let bytes = match fs::read(path) {
@@ -58,12 +60,15 @@ pub fn load<T: DeserializeOwned>(path: &Path, magic: &Magic) -> Result<Option<T>
     rmp_serde::from_slice(body).map(Some).map_err(|error| damaged(error.to_string()))
 }
 
-/// Replaces the file at `path`, or makes it and its folders, readable by its owner only. Takes two syncs, more where folders are made.
+/// Replaces the file at `path`, or makes it and its folders, readable by its owner only. Takes two
+/// syncs, more where folders are made.
 ///
 /// # Errors
-/// [`Error::File`] when it cannot be written: then the old value is still there; [`Error::Encoding`] for values without a form.
+/// [`Error::File`] when it cannot be written: then the old value is still there;
+/// [`Error::Encoding`] for values without a form.
 pub fn save<T: Serialize>(path: &Path, magic: &Magic, value: &T) -> Result<(), Error> {
-    let body = rmp_serde::to_vec_named(value).map_err(|source| Error::Encoding { path: path.to_owned(), source })?;
+    let body = rmp_serde::to_vec_named(value)
+        .map_err(|source| Error::Encoding { path: path.to_owned(), source })?;
     let bytes = [magic.as_slice(), Sha256::digest(&body).as_slice(), &body].concat();
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     folder.map_or(Ok(()), |folder| create_folder(folder).map_err(failed("create", folder)))?;

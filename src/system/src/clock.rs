@@ -1,4 +1,5 @@
-//! The machine's wall clock. It may jump either way: whoever orders by it keeps a floor of its own, as an agent's incarnation does.
+//! The machine's wall clock. It may jump either way: whoever orders by it keeps a floor of its own,
+//! as an agent's incarnation does.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,13 +1,18 @@
-//! Named points at which a test may end this very process as a power cut would (by SIGKILL, with nothing flushed or unwound), or one
-//! actor by a panic. Knows nothing of what happens around the points; compiled to nothing where debug assertions are off.
+//! Named points at which a test may end this very process as a power cut would (by SIGKILL, with
+//! nothing flushed or unwound), or one actor by a panic. Knows nothing of what happens around the
+//! points; compiled to nothing where debug assertions are off.
 //!
-//! - `SWELL_CRASH_AT=name[:n][,name[:n]…]`: die at the n-th passing (the first unless given) of the point `name`.
-//! - `SWELL_PANIC_AT=name:n[,name:n…]`: panic at the n-th passing of the actor's point `name`; a name may be given several times.
-//! - `SWELL_CRASH_DIR=DIR`: die or panic at the point `name` if the file `DIR/name` can be removed by it; so that a test can arm a
-//!   point at any moment, in whichever process passes it first, and whoever is started again with the same environment lives.
-//!   A file there may also hold a [`setting`]: for example, the offset of the clock or the delay of a disk.
+//! - `SWELL_CRASH_AT=name[:n][,name[:n]…]`: die at the n-th passing (the first unless given) of the
+//!   point `name`.
+//! - `SWELL_PANIC_AT=name:n[,name:n…]`: panic at the n-th passing of the actor's point `name`; a
+//!   name may be given several times.
+//! - `SWELL_CRASH_DIR=DIR`: die or panic at the point `name` if the file `DIR/name` can be removed
+//!   by it; so that a test can arm a point at any moment, in whichever process passes it first, and
+//!   whoever is started again with the same environment lives. A file there may also hold a
+//!   [`setting`]: for example, the offset of the clock or the delay of a disk.
 
-/// Passes the point `name`; dies there when the environment says so. `name` is `module::step`, unique in the program.
+/// Passes the point `name`; dies there when the environment says so. `name` is `module::step`,
+/// unique in the program.
 #[cfg(debug_assertions)]
 pub fn point(name: &str) {
     imp::point(name);
@@ -45,7 +50,8 @@ pub fn setting(_name: &str) -> i64 {
     0
 }
 
-/// Blocks this thread for as many milliseconds as the [`setting`] `name` says, which may change meanwhile.
+/// Blocks this thread for as many milliseconds as the [`setting`] `name` says, which may change
+/// meanwhile.
 pub fn delay(name: &str) {
     let mut waited_ms = 0;
     while waited_ms < setting(name) {
@@ -54,12 +60,16 @@ pub fn delay(name: &str) {
     }
 }
 
-/// The variables that must be handed to a child process for its crash points to work; empty outside debug builds.
+/// The variables that must be handed to a child process for its crash points to work; empty outside
+/// debug builds.
 pub fn inherited_env() -> Vec<(String, String)> {
     if !cfg!(debug_assertions) {
         return Vec::new();
     }
-    [AT, DIR].iter().filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?))).collect()
+    [AT, DIR]
+        .iter()
+        .filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)))
+        .collect()
 }
 
 const AT: &str = "SWELL_CRASH_AT";
@@ -86,10 +96,12 @@ mod imp {
         pub(super) fn parse(text: &str) -> Self {
             let mut plan = Self::default();
             for part in text.split(',').filter(|part| !part.is_empty()) {
-                let (name, n) = match part.rsplit_once(':').and_then(|(name, n)| Some((name, n.parse().ok()?))) {
-                    Some((name, n)) => (name, n),
-                    None => (part, 1),
-                };
+                let (name, n) =
+                    match part.rsplit_once(':').and_then(|(name, n)| Some((name, n.parse().ok()?)))
+                    {
+                        Some((name, n)) => (name, n),
+                        None => (part, 1),
+                    };
                 plan.at.entry(name.to_owned()).or_default().insert(n);
             }
             plan
@@ -106,7 +118,8 @@ mod imp {
 
     static CRASHES: LazyLock<Mutex<Plan>> = LazyLock::new(|| Mutex::new(from_env(super::AT)));
     static PANICS: LazyLock<Mutex<Plan>> = LazyLock::new(|| Mutex::new(from_env(super::PANIC_AT)));
-    static ARMED: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::var_os(super::DIR).map(PathBuf::from));
+    static ARMED: LazyLock<Option<PathBuf>> =
+        LazyLock::new(|| std::env::var_os(super::DIR).map(PathBuf::from));
 
     fn from_env(name: &str) -> Plan {
         Plan::parse(&std::env::var(name).unwrap_or_default())
@@ -126,7 +139,8 @@ mod imp {
 
     pub(super) fn point(name: &str) {
         if pass(&CRASHES, name).is_some() || is_armed(name) {
-            // To ourselves, SIGKILL is delivered before the call returns; the abort is for the compiler.
+            // To ourselves, SIGKILL is delivered before the call returns; the abort is for the
+            // compiler.
             nix::sys::signal::raise(nix::sys::signal::Signal::SIGKILL).ok();
             std::process::abort();
         }

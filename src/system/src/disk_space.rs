@@ -1,4 +1,5 @@
-//! Free space of file systems, checked before large writes and reported when it runs out. Knows nothing of what is written.
+//! Free space of file systems, checked before large writes and reported when it runs out. Knows
+//! nothing of what is written.
 
 use std::{
     io,
@@ -23,8 +24,12 @@ impl NoSpace {
     fn shortage(&self) -> String {
         let (path, available) = (self.path.display(), self.available);
         match self.needed {
-            Some(needed) => format!("`{path}` has {available} bytes free beyond its reserve and {needed} are needed"),
-            None => format!("the disk of `{path}` is full: it has {available} bytes free beyond its reserve"),
+            Some(needed) => format!(
+                "`{path}` has {available} bytes free beyond its reserve and {needed} are needed"
+            ),
+            None => format!(
+                "the disk of `{path}` is full: it has {available} bytes free beyond its reserve"
+            ),
         }
     }
 }
@@ -44,7 +49,8 @@ pub enum SpaceError {
     },
 }
 
-/// Upper bound of the reserve in bytes. A twentieth of the file system is kept free for others, such as logs and databases.
+/// Upper bound of the reserve in bytes. A twentieth of the file system is kept free for others,
+/// such as logs and databases.
 pub const RESERVE_BYTES_MAX: u64 = 256 << 20;
 
 /// Size and free space of a file system, in bytes.
@@ -68,7 +74,8 @@ pub fn of(path: &Path) -> io::Result<DiskSpace> {
     let stat = statvfs(path)?;
     // The types differ between libcs; all are at most 64 bits.
     #[allow(clippy::unnecessary_cast)]
-    let (unit, blocks, free) = (stat.fragment_size() as u64, stat.blocks() as u64, stat.blocks_available() as u64);
+    let (unit, blocks, free) =
+        (stat.fragment_size() as u64, stat.blocks() as u64, stat.blocks_available() as u64);
     let (capacity, free) = (blocks.saturating_mul(unit), free.saturating_mul(unit));
     Ok(DiskSpace { capacity, free, available: free.saturating_sub(reserve(capacity)) })
 }
@@ -82,7 +89,8 @@ pub fn check_space(path: &Path, needed: u64) -> Result<(), SpaceError> {
     Err(NoSpace { needed: Some(needed), available: space.available, path: path.to_owned() }.into())
 }
 
-/// The figures, with what was `needed` where that is known, when `error` says that a disk or a quota below `path` is full.
+/// The figures, with what was `needed` where that is known, when `error` says that a disk or a
+/// quota below `path` is full.
 pub fn no_space(error: &io::Error, path: &Path, needed: Option<u64>) -> Option<NoSpace> {
     let code = error.raw_os_error()?;
     if code != Errno::ENOSPC as i32 && code != Errno::EDQUOT as i32 {
@@ -107,7 +115,15 @@ mod tests {
         assert!(error.available <= of(dir.path()).unwrap().capacity);
         assert!(error.to_string().contains("free some space"), "{error}");
         let full = no_space(&Errno::ENOSPC.into(), dir.path(), None).unwrap().to_string();
-        assert!(full.contains("is full") && full.contains("free some space") && !full.contains("needed"), "{full}");
-        assert!(matches!(check_space(&dir.path().join("nothing"), 1), Err(SpaceError::Unknown { .. })));
+        assert!(
+            full.contains("is full")
+                && full.contains("free some space")
+                && !full.contains("needed"),
+            "{full}"
+        );
+        assert!(matches!(
+            check_space(&dir.path().join("nothing"), 1),
+            Err(SpaceError::Unknown { .. })
+        ));
     }
 }

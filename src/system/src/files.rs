@@ -1,4 +1,5 @@
-//! Small files that are the old ones or the new ones, whatever happens while they are written. Blocking; knows nothing of what is in them.
+//! Small files that are the old ones or the new ones, whatever happens while they are written.
+//! Blocking; knows nothing of what is in them.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -67,8 +68,10 @@ pub fn beside(path: &Path) -> PathBuf {
 /// Replaces the file at `path`, or makes it, readable by its owner only.
 pub fn replace(path: &Path, bytes: &[u8], survives: Survives) -> io::Result<()> {
     let beside = beside(path);
-    // Over what is there: room on the disk that was reserved by writing it must not be given back first.
-    let mut file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&beside)?;
+    // Over what is there: room on the disk that was reserved by writing it must not be given back
+    // first.
+    let mut file =
+        OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&beside)?;
     file.write_all(bytes)?;
     file.set_len(bytes.len() as u64)?;
     if survives == Survives::PowerCuts {

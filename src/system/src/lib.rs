@@ -1,7 +1,8 @@
-//! What the standard library lacks about the machine this process runs on. Knows nothing of Groundswell's own: every crate that does
-//! I/O may import it, and it imports none of ours.
+//! What the standard library lacks about the machine this process runs on. Knows nothing of
+//! Groundswell's own: every crate that does I/O may import it, and it imports none of ours.
 //!
-//! - `checksummed_file`: small files of one value that survive power cuts and tell when they are damaged
+//! - `checksummed_file`: small files of one value that survive power cuts and tell when they are
+//!   damaged
 //! - `clock`: the wall clock
 //! - `crash`: named points at which tests end this process or an actor
 //! - `cron`: the times of a cron expression, by this machine's database of time zones

@@ -18,7 +18,10 @@ mod tests {
 
     #[test]
     fn total_is_read_in_bytes() {
-        assert_eq!(total("MemTotal:       32657012 kB\nMemFree:         1234 kB\n"), Some(32_657_012 * 1024));
+        assert_eq!(
+            total("MemTotal:       32657012 kB\nMemFree:         1234 kB\n"),
+            Some(32_657_012 * 1024)
+        );
         assert_eq!(total("MemFree: 1 kB"), None);
         assert!(memory_bytes().is_some_and(|bytes| bytes > 1 << 20));
     }

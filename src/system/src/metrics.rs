@@ -1,4 +1,5 @@
-//! Declares metrics, and turns their current values into the text format of Prometheus (0.0.4). Knows no particular metric.
+//! Declares metrics, and turns their current values into the text format of Prometheus (0.0.4).
+//! Knows no particular metric.
 
 use std::fmt::Display;
 
@@ -42,9 +43,11 @@ macro_rules! declare_metrics {
     };
 }
 
-/// The values of one scrape. It accepts only the metrics of its table, so the table is always complete.
+/// The values of one scrape. It accepts only the metrics of its table, so the table is always
+/// complete.
 ///
-/// A sample that does not match its declaration is a bug: a debug build panics, and a release leaves the sample out.
+/// A sample that does not match its declaration is a bug: a debug build panics, and a release
+/// leaves the sample out.
 #[derive(Debug)]
 pub struct Scrape {
     families: Vec<proto::MetricFamily>,
@@ -56,7 +59,8 @@ impl Scrape {
         Self { families: table.iter().map(empty_family).collect() }
     }
 
-    /// Adds a sample of a counter or gauge. `labels` are the values of its labels, in the declared order.
+    /// Adds a sample of a counter or gauge. `labels` are the values of its labels, in the declared
+    /// order.
     pub fn add(&mut self, metric: &Metric, labels: &[&dyn Display], value: f64) {
         let mut sample = proto::Metric::default();
         if metric.kind == COUNTER {
@@ -71,8 +75,16 @@ impl Scrape {
         self.push(metric, metric.kind != HISTOGRAM, labels, sample);
     }
 
-    /// Adds a histogram. `counts` are not cumulative: there is one for each upper bound in `bounds`, and a last one for larger values.
-    pub fn add_histogram(&mut self, metric: &Metric, labels: &[&dyn Display], bounds: &[f64], counts: &[u64], sum: f64) {
+    /// Adds a histogram. `counts` are not cumulative: there is one for each upper bound in
+    /// `bounds`, and a last one for larger values.
+    pub fn add_histogram(
+        &mut self,
+        metric: &Metric,
+        labels: &[&dyn Display],
+        bounds: &[f64],
+        counts: &[u64],
+        sum: f64,
+    ) {
         let mut buckets = Vec::with_capacity(bounds.len());
         let mut cumulative = 0;
         for (bound, count) in bounds.iter().zip(counts) {
@@ -91,10 +103,21 @@ impl Scrape {
         self.push(metric, metric.kind == HISTOGRAM, labels, sample);
     }
 
-    fn push(&mut self, metric: &Metric, has_right_kind: bool, labels: &[&dyn Display], mut sample: proto::Metric) {
+    fn push(
+        &mut self,
+        metric: &Metric,
+        has_right_kind: bool,
+        labels: &[&dyn Display],
+        mut sample: proto::Metric,
+    ) {
         let is_valid = has_right_kind && labels.len() == metric.labels.len();
-        let family = self.families.iter_mut().find(|family| is_valid && family.name() == metric.name);
-        debug_assert!(family.is_some(), "a sample of {} does not match its declaration", metric.name);
+        let family =
+            self.families.iter_mut().find(|family| is_valid && family.name() == metric.name);
+        debug_assert!(
+            family.is_some(),
+            "a sample of {} does not match its declaration",
+            metric.name
+        );
         let Some(family) = family else { return };
         let pairs = metric.labels.iter().zip(labels).map(|(name, value)| {
             let mut pair = proto::LabelPair::default();

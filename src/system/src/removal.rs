@@ -1,8 +1,8 @@
-//! Removes a tree whatever others left in it: folders that may not be written, and trees too deep for a path, for the stack or for as
-//! many open folders. Blocking.
+//! Removes a tree whatever others left in it: folders that may not be written, and trees too deep
+//! for a path, for the stack or for as many open folders. Blocking.
 //!
-//! Folders move up to the root until none of them has another in it. So few are open at a time, however deep the tree is, and a
-//! removal that was interrupted is simply repeated.
+//! Folders move up to the root until none of them has another in it. So few are open at a time,
+//! however deep the tree is, and a removal that was interrupted is simply repeated.
 
 use std::{
     ffi::{CStr, CString},
@@ -20,14 +20,16 @@ use nix::{
     unistd::{UnlinkatFlags, unlinkat},
 };
 
-/// How often in a row the root may have something in it again although no folder was moved there, because somebody still writes.
+/// How often in a row the root may have something in it again although no folder was moved there,
+/// because somebody still writes.
 const REFILLED_MAX: u32 = 16;
 
-/// Removes whatever is at `path`, with everything below it; links are removed, not followed. Does nothing where it is missing.
+/// Removes whatever is at `path`, with everything below it; links are removed, not followed. Does
+/// nothing where it is missing.
 ///
 /// # Errors
-/// Where the file system refuses, such as for what is in another user's folder; where others go on writing there. What is left then has
-/// other names and modes than before.
+/// Where the file system refuses, such as for what is in another user's folder; where others go on
+/// writing there. What is left then has other names and modes than before.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
     let (mut moved, mut refilled) = (0, 0);
     while remove_entry(AT_FDCWD, path)? == Entry::FullFolder {
@@ -68,7 +70,8 @@ fn remove_entry(folder: impl AsFd + Copy, name: &(impl NixPath + ?Sized)) -> nix
     }
 }
 
-/// Removes the folder `name` of `root` after moving the folders in it to `root`, under the names from `moved` on that are free.
+/// Removes the folder `name` of `root` after moving the folders in it to `root`, under the names
+/// from `moved` on that are free.
 fn flatten(root: &OwnedFd, name: &CStr, moved: &mut u64) -> nix::Result<()> {
     let folder = open_folder(root, name)?;
     for inner in names_in(&folder)? {
@@ -100,7 +103,12 @@ fn open_folder(parent: impl AsFd, name: &(impl NixPath + ?Sized)) -> nix::Result
     let mode = Mode::from_bits_truncate(fstat(&folder)?.st_mode);
     if !mode.contains(Mode::S_IRWXU) {
         let itself = format!("/proc/self/fd/{}", folder.as_raw_fd());
-        match fchmodat(AT_FDCWD, itself.as_str(), mode | Mode::S_IRWXU, FchmodatFlags::FollowSymlink) {
+        match fchmodat(
+            AT_FDCWD,
+            itself.as_str(),
+            mode | Mode::S_IRWXU,
+            FchmodatFlags::FollowSymlink,
+        ) {
             // Another user's may still be removed where it is empty, or its mode lets everybody.
             Ok(()) | Err(Errno::EPERM) => {}
             Err(errno) => return Err(errno),
@@ -111,7 +119,12 @@ fn open_folder(parent: impl AsFd, name: &(impl NixPath + ?Sized)) -> nix::Result
 
 /// Names of what is in `folder`, read while they are removed.
 fn names_in(folder: &OwnedFd) -> nix::Result<impl Iterator<Item = nix::Result<CString>>> {
-    let entries = Dir::openat(folder, ".", OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
+    let entries = Dir::openat(
+        folder,
+        ".",
+        OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC,
+        Mode::empty(),
+    )?;
     let names = entries.into_iter().map(|entry| entry.map(|entry| entry.file_name().to_owned()));
     Ok(names.filter(|name| !matches!(name.as_deref().map(CStr::to_bytes), Ok(b"." | b".."))))
 }
@@ -152,7 +165,9 @@ mod tests {
         let removed = as_ordinary_user(place.path(), || {
             let tree = place.path().join("tree");
             // As the module cache of Go.
-            for (folder, mode) in [("mod/cache/a@v1/b", 0o555), ("mod/cache/c", 0o000), ("mod/0", 0o311)] {
+            for (folder, mode) in
+                [("mod/cache/a@v1/b", 0o555), ("mod/cache/c", 0o000), ("mod/0", 0o311)]
+            {
                 fs::create_dir_all(tree.join(folder)).unwrap();
                 fs::write(tree.join(folder).join("file"), "x").unwrap();
                 fs::set_permissions(tree.join(folder), Permissions::from_mode(mode)).unwrap();
@@ -169,7 +184,11 @@ mod tests {
         });
         assert!(!removed.unwrap());
         assert_eq!(fs::read_to_string(kept.join("file")).unwrap(), "x");
-        assert_eq!(fs::metadata(&kept).unwrap().permissions().mode() & 0o777, 0o555, "a link was followed");
+        assert_eq!(
+            fs::metadata(&kept).unwrap().permissions().mode() & 0o777,
+            0o555,
+            "a link was followed"
+        );
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! What becomes of a connection before HTTP is spoken on it: its options, and a bounded look at which version of HTTP it begins with.
-//! Knows nothing of what is served.
+//! What becomes of a connection before HTTP is spoken on it: its options, and a bounded look at
+//! which version of HTTP it begins with. Knows nothing of what is served.
 
 use std::{
     io,
@@ -13,14 +13,17 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// How many connections wait in the kernel until they are accepted, as far as `net.core.somaxconn` allows. The 128 of the standard library
-/// are too few for a fleet that comes back: whom the kernel turns away tries again after seconds.
+/// How many connections wait in the kernel until they are accepted, as far as `net.core.somaxconn`
+/// allows. The 128 of the standard library are too few for a fleet that comes back: whom the kernel
+/// turns away tries again after seconds.
 const BACKLOG: u32 = 65_535;
 
-/// How long a connection is silent before the kernel asks whether the other side is still there, and how often it asks.
+/// How long a connection is silent before the kernel asks whether the other side is still there,
+/// and how often it asks.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
-/// The pause before looking again at a beginning that says nothing yet: peeking does not wait for more.
+/// The pause before looking again at a beginning that says nothing yet: peeking does not wait for
+/// more.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// What a connection of HTTP/2 with prior knowledge begins with (RFC 9113, 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -38,14 +41,20 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Whether `host`, as a URL has it, names this machine's loopback.
 pub fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    host == "localhost"
+        || host
+            .trim_matches(['[', ']'])
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
 }
 
 /// Without delay, and given up when the other side is gone or has taken nothing for `stuck`.
 pub fn prepare(stream: &TcpStream, stuck: Duration) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY))?;
+    socket.set_tcp_keepalive(
+        &TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY),
+    )?;
     socket.set_tcp_user_timeout(Some(stuck))
 }
 
@@ -58,11 +67,12 @@ pub enum Speaks {
     Http2,
 }
 
-/// Looks at the first bytes without taking them, for at most `limit`. hyper-util's own look has no bound, and neither has its wait for
-/// the rest of a preface.
+/// Looks at the first bytes without taking them, for at most `limit`. hyper-util's own look has no
+/// bound, and neither has its wait for the rest of a preface.
 ///
 /// # Errors
-/// `TimedOut` where too little was said in time, `UnexpectedEof` where nothing comes any more, and the socket's own.
+/// `TimedOut` where too little was said in time, `UnexpectedEof` where nothing comes any more, and
+/// the socket's own.
 pub async fn speaks(stream: &TcpStream, limit: Duration) -> io::Result<Speaks> {
     let deadline = Instant::now() + limit;
     let mut first = [0; PREFACE.len()];
@@ -101,7 +111,8 @@ mod tests {
         let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
         // The kernel turns the next one away silently once the queue is full.
-        let connect = || tokio::time::timeout(Duration::from_millis(900), TcpStream::connect(address));
+        let connect =
+            || tokio::time::timeout(Duration::from_millis(900), TcpStream::connect(address));
         let mut waiting = Vec::new();
         for _ in 0..400 {
             waiting.push(connect().await.expect("turned away").unwrap());
@@ -113,7 +124,10 @@ mod tests {
         let patient = Duration::from_secs(20);
         assert_eq!(seen(b"GET / HTTP/1.1\r\n", patient).await.unwrap(), Speaks::Http1);
         assert_eq!(seen(b"PUT / HTTP/1.1\r\n", patient).await.unwrap(), Speaks::Http1);
-        assert_eq!(seen(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nmore", patient).await.unwrap(), Speaks::Http2);
+        assert_eq!(
+            seen(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nmore", patient).await.unwrap(),
+            Speaks::Http2
+        );
     }
 
     #[tokio::test]

@@ -1,7 +1,9 @@
-//! Files to which values are appended, each on the disk once it is there. After a crash or a power cut at any moment the first ones are as they
-//! were appended, and what follows them is left out. Blocking; knows nothing of what the values mean.
+//! Files to which values are appended, each on the disk once it is there. After a crash or a power
+//! cut at any moment the first ones are as they were appended, and what follows them is left out.
+//! Blocking; knows nothing of what the values mean.
 //!
-//! The form of a value: its length in four bytes, the lowest first, the SHA-256 of what follows, the value as MessagePack with field names.
+//! The form of a value: its length in four bytes, the lowest first, the SHA-256 of what follows,
+//! the value as MessagePack with field names.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -36,21 +38,35 @@ impl ValueLog {
     /// When the file cannot be written.
     pub fn create(path: &Path) -> Result<Self, FileError> {
         let create = || {
-            let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+            let file = OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(path)?;
             File::open(parent(path))?.sync_all()?;
             Ok(file)
         };
-        Ok(Self { path: path.to_owned(), file: create().map_err(failed("create", path))?, bytes: 0 })
+        Ok(Self {
+            path: path.to_owned(),
+            file: create().map_err(failed("create", path))?,
+            bytes: 0,
+        })
     }
 
-    /// Appends a value and syncs. After an error part of it may be there: values after that are never read, so begin a new log.
+    /// Appends a value and syncs. After an error part of it may be there: values after that are
+    /// never read, so begin a new log.
     ///
     /// # Errors
     /// [`Error::File`] when it cannot be written; [`Error::Encoding`] for values without a form.
     pub fn append<T: Serialize>(&mut self, value: &T) -> Result<(), Error> {
-        let body = rmp_serde::to_vec_named(value).map_err(|source| Error::Encoding { path: self.path.clone(), source })?;
-        let length = u32::try_from(body.len()).map_err(io::Error::other).map_err(failed("write", &self.path))?;
-        let bytes = [length.to_le_bytes().as_slice(), Sha256::digest(&body).as_slice(), &body].concat();
+        let body = rmp_serde::to_vec_named(value)
+            .map_err(|source| Error::Encoding { path: self.path.clone(), source })?;
+        let length = u32::try_from(body.len())
+            .map_err(io::Error::other)
+            .map_err(failed("write", &self.path))?;
+        let bytes =
+            [length.to_le_bytes().as_slice(), Sha256::digest(&body).as_slice(), &body].concat();
         let written = self.file.write_all(&bytes).and_then(|()| self.file.sync_data());
         written.map_err(failed("write", &self.path))?;
         self.bytes += bytes.len() as u64;
@@ -63,7 +79,8 @@ impl ValueLog {
     }
 }
 
-/// Reads the values of the log at `path` up to the first that is incomplete or damaged; none when there is no such file.
+/// Reads the values of the log at `path` up to the first that is incomplete or damaged; none when
+/// there is no such file.
 ///
 /// # Errors
 /// When the file cannot be read.
@@ -85,7 +102,8 @@ pub fn load<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, FileError> {
 fn first<T: DeserializeOwned>(bytes: &[u8]) -> Option<(T, &[u8])> {
     let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
     let (length, checksum) = head.split_at(LENGTH_BYTES);
-    let (body, rest) = rest.split_at_checked(u32::from_le_bytes(length.try_into().ok()?) as usize)?;
+    let (body, rest) =
+        rest.split_at_checked(u32::from_le_bytes(length.try_into().ok()?) as usize)?;
     let is_whole = checksum == Sha256::digest(body).as_slice();
     Some((rmp_serde::from_slice(body).ok().filter(|_| is_whole)?, rest))
 }

@@ -1,4 +1,5 @@
-//! The page of commands, from the tree that parses the command line and from the comments of `Exit`.
+//! The page of commands, from the tree that parses the command line and from the comments of
+//! `Exit`.
 
 use clap::{Arg, Command, CommandFactory as _};
 use swell_cli::{Cli, help::GROUPS};
@@ -16,7 +17,8 @@ pub fn page() -> Vec<String> {
     let mut root = Cli::command();
     root.build();
     let index = GROUPS.iter().map(|(title, names)| {
-        let links: Vec<String> = names.iter().map(|name| link(&code(name), &format!("swell {name}"))).collect();
+        let links: Vec<String> =
+            names.iter().map(|name| link(&code(name), &format!("swell {name}"))).collect();
         vec![link(title, title), links.join(", ")]
     });
     let mut blocks = vec![INTRODUCTION.to_owned(), table(&["Purpose", "Commands"], index)];
@@ -27,7 +29,8 @@ pub fn page() -> Vec<String> {
         }
     }
     let globals = root.get_arguments().filter(|argument| argument.is_global_set());
-    blocks.extend(["## Global options".to_owned(), table(&["Option", "Meaning"], globals.map(row))]);
+    blocks
+        .extend(["## Global options".to_owned(), table(&["Option", "Meaning"], globals.map(row))]);
     blocks.extend(["## Exit codes".to_owned(), table(&["Code", "Meaning"], exit_codes())]);
     blocks
 }
@@ -36,7 +39,9 @@ pub fn page() -> Vec<String> {
 fn describe(command: &Command, level: &str, blocks: &mut Vec<String>) {
     let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
     blocks.extend([format!("{level} {}", command.get_bin_name().unwrap()), sentence(&about)]);
-    let is_own = |argument: &&Arg| !argument.is_global_set() && !argument.is_hide_set() && argument.get_id() != "help";
+    let is_own = |argument: &&Arg| {
+        !argument.is_global_set() && !argument.is_hide_set() && argument.get_id() != "help"
+    };
     let mut arguments: Vec<&Arg> = command.get_arguments().filter(is_own).collect();
     arguments.sort_by_key(|argument| !argument.is_positional());
     if !arguments.is_empty() {
@@ -53,18 +58,26 @@ fn describe(command: &Command, level: &str, blocks: &mut Vec<String>) {
 fn row(argument: &Arg) -> Vec<String> {
     let help = argument.get_long_help().or(argument.get_help()).unwrap().to_string();
     let mut meaning = sentence(&help);
-    let values: Vec<String> = argument.get_possible_values().iter().map(|value| code(value.get_name())).collect();
+    let values: Vec<String> =
+        argument.get_possible_values().iter().map(|value| code(value.get_name())).collect();
     if !values.is_empty() {
         meaning += &format!(" Values: {}.", values.join(", "));
     }
-    let defaults: Vec<String> = argument.get_default_values().iter().map(|value| code(value.to_string_lossy())).collect();
-    if !defaults.is_empty() && argument.get_action().takes_values() && !argument.is_hide_default_value_set() {
+    let defaults: Vec<String> =
+        argument.get_default_values().iter().map(|value| code(value.to_string_lossy())).collect();
+    if !defaults.is_empty()
+        && argument.get_action().takes_values()
+        && !argument.is_hide_default_value_set()
+    {
         meaning += &format!(" Default: {}.", defaults.join(", "));
     }
     if let Some(variable) = argument.get_env() {
         meaning += &format!(" Variable: `{}`.", variable.to_string_lossy());
     }
-    let short = argument.get_short().filter(|_| argument.get_long().is_some()).map(|short| format!("-{short}, "));
+    let short = argument
+        .get_short()
+        .filter(|_| argument.get_long().is_some())
+        .map(|short| format!("-{short}, "));
     vec![format!("`{}{argument}`", short.unwrap_or_default()), meaning]
 }
 
@@ -82,7 +95,10 @@ fn exit_codes() -> Vec<Vec<String>> {
     let (variants, _) = rest.split_once("\n}").unwrap();
     let mut rows = Vec::new();
     for (line, meaning) in documented_lines(variants) {
-        assert!(!meaning.is_empty(), "give `{line}` of `Exit` a doc comment that says what the exit code means");
+        assert!(
+            !meaning.is_empty(),
+            "give `{line}` of `Exit` a doc comment that says what the exit code means"
+        );
         let (_, number) = line.split_once(" = ").unwrap();
         rows.push(vec![number.trim_end_matches(',').to_owned(), meaning]);
     }

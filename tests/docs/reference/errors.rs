@@ -1,4 +1,5 @@
-//! The page of error codes, from src/api/error_codes.toml. `tests/architecture/error_codes.rs` compares that file with the source.
+//! The page of error codes, from src/api/error_codes.toml. `tests/architecture/error_codes.rs`
+//! compares that file with the source.
 
 use super::text::{code, prose, table};
 use crate::repository;
@@ -38,8 +39,10 @@ pub fn page() -> Vec<String> {
     let mut blocks = vec![INTRODUCTION.to_owned()];
     for (name, beginning) in SECTIONS {
         let codes = meanings[*name].as_table().unwrap();
-        let mut rows: Vec<Vec<String>> =
-            codes.iter().map(|(key, meaning)| vec![code(key), prose(meaning.as_str().unwrap())]).collect();
+        let mut rows: Vec<Vec<String>> = codes
+            .iter()
+            .map(|(key, meaning)| vec![code(key), prose(meaning.as_str().unwrap())])
+            .collect();
         rows.sort();
         blocks.extend([(*beginning).to_owned(), table(&["Code", "Meaning"], rows)]);
     }

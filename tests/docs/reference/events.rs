@@ -20,14 +20,24 @@ pub fn page() -> Vec<String> {
     for kind in EventKind::ALL {
         let definition = format!("=> \"{kind}\",");
         let (_, meaning) = lines.iter().find(|(line, _)| line.ends_with(&definition)).unwrap();
-        assert!(!meaning.is_empty(), "give `EventKind::{kind:?}` a doc comment that tells users what happened");
+        assert!(
+            !meaning.is_empty(),
+            "give `EventKind::{kind:?}` a doc comment that tells users what happened"
+        );
         let (noun, _) = kind.as_str().split_once('.').unwrap();
         let routine = if kind.is_routine() { "yes" } else { "" };
-        by_noun.entry(noun).or_default().push(vec![code(kind), meaning.clone(), routine.to_owned()]);
+        by_noun.entry(noun).or_default().push(vec![
+            code(kind),
+            meaning.clone(),
+            routine.to_owned(),
+        ]);
     }
     let mut blocks = vec![INTRODUCTION.to_owned()];
     for (noun, rows) in by_noun {
-        blocks.extend([format!("## {}", capitalized(noun)), table(&["Kind", "Meaning", "Routine"], rows)]);
+        blocks.extend([
+            format!("## {}", capitalized(noun)),
+            table(&["Kind", "Meaning", "Routine"], rows),
+        ]);
     }
     blocks
 }

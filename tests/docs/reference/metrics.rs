@@ -13,7 +13,10 @@ Prometheus. The [guide to monitoring](../guides/monitoring.md) shows how to scra
 pub fn page() -> Vec<String> {
     let mut blocks = vec![INTRODUCTION.to_owned()];
     for (role, metrics) in [("Server", swell_http::METRICS), ("Gateway", swell_gateway::METRICS)] {
-        blocks.extend([format!("## {role}"), table(&["Metric", "Type", "Labels", "Meaning"], metrics.iter().map(row))]);
+        blocks.extend([
+            format!("## {role}"),
+            table(&["Metric", "Type", "Labels", "Meaning"], metrics.iter().map(row)),
+        ]);
     }
     blocks
 }

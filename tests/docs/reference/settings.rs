@@ -1,4 +1,5 @@
-//! The page of settings. The code says which keys, flags and variables exist, and the commented files in `config/` say what they mean.
+//! The page of settings. The code says which keys, flags and variables exist, and the commented
+//! files in `config/` say what they mean.
 
 use std::collections::BTreeSet;
 
@@ -58,10 +59,16 @@ impl Table {
 pub fn page() -> Vec<String> {
     let root = Cli::command();
     let titles = ["Client", "Server", "Runner", "Agent", "Gateway", "Other variables"];
-    let index: Vec<String> = titles.iter().map(|title| format!("- {}", link(title, title))).collect();
-    let mut blocks = vec![INTRODUCTION.to_owned(), index.join("\n"), "## Client".to_owned(), CLIENT.to_owned()];
+    let index: Vec<String> =
+        titles.iter().map(|title| format!("- {}", link(title, title))).collect();
+    let mut blocks =
+        vec![INTRODUCTION.to_owned(), index.join("\n"), "## Client".to_owned(), CLIENT.to_owned()];
     let globals: Vec<Arg> = root.get_arguments().cloned().collect();
-    blocks.extend(describe("client", &globals, KEYS.iter().map(|key| key.name.to_owned()).collect()));
+    blocks.extend(describe(
+        "client",
+        &globals,
+        KEYS.iter().map(|key| key.name.to_owned()).collect(),
+    ));
     for (role, title) in ROLES.into_iter().zip(&titles[1..]) {
         let flags = role_file::flags(&root, role);
         let flagless = role_file::flagless_keys(role).iter().map(|key| (*key).to_owned());
@@ -71,7 +78,11 @@ pub fn page() -> Vec<String> {
              The default directories are those for root.",
             role_file::FOLDER
         ));
-        blocks.extend(describe(role, &flags, flags.iter().map(role_file::name).chain(flagless).collect()));
+        blocks.extend(describe(
+            role,
+            &flags,
+            flags.iter().map(role_file::name).chain(flagless).collect(),
+        ));
     }
     blocks.push(OTHER_VARIABLES.to_owned());
     blocks
@@ -81,7 +92,11 @@ pub fn page() -> Vec<String> {
 fn describe(role: &str, flags: &[Arg], keys: BTreeSet<String>) -> Vec<String> {
     let file = format!("config/{role}.toml");
     let tables = tables_of(&repository::read(&file));
-    assert_eq!(shown_keys(&tables, &tables[0]), keys, "{file} must show every key that the code reads, and no other");
+    assert_eq!(
+        shown_keys(&tables, &tables[0]),
+        keys,
+        "{file} must show every key that the code reads, and no other"
+    );
     let rows = tables[0].settings.iter().map(|setting| {
         let mut cells = row(&file, setting);
         cells.insert(1, flag_and_variable(role, flags, &setting.key));
@@ -90,15 +105,21 @@ fn describe(role: &str, flags: &[Arg], keys: BTreeSet<String>) -> Vec<String> {
     let mut blocks = vec![table(&["Key", "Flag and variable", "Default", "Meaning"], rows)];
     for below in &tables[1..] {
         let header = &below.header;
-        assert_eq!(shown_keys(&tables, below), accepted_keys(below), "{file} must show every key of {header}, and no other");
+        assert_eq!(
+            shown_keys(&tables, below),
+            accepted_keys(below),
+            "{file} must show every key of {header}, and no other"
+        );
         let rows = below.settings.iter().map(|setting| row(&file, setting));
-        blocks.extend([format!("### `{header}` in {role}.toml"), with_links(&prose(&below.comment))]);
+        blocks
+            .extend([format!("### `{header}` in {role}.toml"), with_links(&prose(&below.comment))]);
         blocks.push(table(&["Key", "Default", "Meaning"], rows));
     }
     blocks
 }
 
-/// Reads a file in which every setting is commented out. The top level comes first, and a repeated table adds only its new keys.
+/// Reads a file in which every setting is commented out. The top level comes first, and a repeated
+/// table adds only its new keys.
 fn tables_of(text: &str) -> Vec<Table> {
     let mut tables = vec![Table::default()];
     let (mut current, mut comment) = (0, String::new());
@@ -109,12 +130,18 @@ fn tables_of(text: &str) -> Vec<Table> {
             comment.clear();
         } else if content.starts_with('[') && content.ends_with(']') {
             let comment = std::mem::take(&mut comment);
-            current = tables.iter().position(|table| table.header == content).unwrap_or(tables.len());
+            current =
+                tables.iter().position(|table| table.header == content).unwrap_or(tables.len());
             if current == tables.len() {
                 tables.push(Table { header: content.to_owned(), comment, settings: Vec::new() });
             }
-        } else if let Some((key, value)) = content.split_once(" = ").filter(|(key, _)| is_key(key)) {
-            let setting = Setting { key: key.to_owned(), value: value.to_owned(), comment: std::mem::take(&mut comment) };
+        } else if let Some((key, value)) = content.split_once(" = ").filter(|(key, _)| is_key(key))
+        {
+            let setting = Setting {
+                key: key.to_owned(),
+                value: value.to_owned(),
+                comment: std::mem::take(&mut comment),
+            };
             if tables[current].settings.iter().all(|other| other.key != key) {
                 tables[current].settings.push(setting);
             }
@@ -128,7 +155,10 @@ fn tables_of(text: &str) -> Vec<Table> {
 /// The keys that the file shows in `table`, including those of the tables below it.
 fn shown_keys(tables: &[Table], table: &Table) -> BTreeSet<String> {
     let path = table.path();
-    let below = tables.iter().map(Table::path).filter(|other| other.len() > path.len() && other.starts_with(&path));
+    let below = tables
+        .iter()
+        .map(Table::path)
+        .filter(|other| other.len() > path.len() && other.starts_with(&path));
     let below = below.map(|other| other[path.len()].to_owned());
     table.settings.iter().map(|setting| setting.key.clone()).chain(below).collect()
 }
@@ -153,7 +183,9 @@ fn accepted_keys(table: &Table) -> BTreeSet<String> {
         "webhook" => refusal::<Vec<swell_integrations::webhooks::WebhookSettings>>(value),
         _ => panic!("add the type of `{name}` to `accepted_keys`"),
     };
-    let (_, expected) = refusal.split_once("`unknown`, expected").unwrap_or_else(|| panic!("{}: {refusal}", table.header));
+    let (_, expected) = refusal
+        .split_once("`unknown`, expected")
+        .unwrap_or_else(|| panic!("{}: {refusal}", table.header));
     expected.lines().next().unwrap().split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
@@ -165,7 +197,11 @@ fn row(file: &str, Setting { key, value, comment }: &Setting) -> Vec<String> {
         None => split_default(comment),
     };
     let example = if default.is_some() { format!(" Example: `{value}`.") } else { String::new() };
-    vec![code(key), default.unwrap_or_else(|| code(value)), format!("{}{example}", with_links(&meaning))]
+    vec![
+        code(key),
+        default.unwrap_or_else(|| code(value)),
+        format!("{}{example}", with_links(&meaning)),
+    ]
 }
 
 fn flag_and_variable(role: &str, flags: &[Arg], key: &str) -> String {
@@ -182,16 +218,19 @@ fn flag_and_variable(role: &str, flags: &[Arg], key: &str) -> String {
 
 /// Turns the path of each page of the manual into a link.
 fn with_links(text: &str) -> String {
-    let linked = |word: &str| match word.strip_prefix("docs/").and_then(|rest| rest.split_once(".md")) {
-        Some((page, rest)) => format!("[{page}.md](../{page}.md){rest}"),
-        None => word.to_owned(),
-    };
+    let linked =
+        |word: &str| match word.strip_prefix("docs/").and_then(|rest| rest.split_once(".md")) {
+            Some((page, rest)) => format!("[{page}.md](../{page}.md){rest}"),
+            None => word.to_owned(),
+        };
     text.split(' ').map(linked).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
 fn planted_file_that_leaves_out_a_key_is_caught() {
-    let tables = tables_of("#[content]\n# Low.\n#low_water = \"2GiB\"\n\n#[content.s3]\n#bucket = \"swell\"\n");
+    let tables = tables_of(
+        "#[content]\n# Low.\n#low_water = \"2GiB\"\n\n#[content.s3]\n#bucket = \"swell\"\n",
+    );
     let (accepted, shown) = (accepted_keys(&tables[1]), shown_keys(&tables, &tables[1]));
     assert!(accepted.contains("high_water") && !shown.contains("high_water"), "{accepted:?}");
     assert!(shown.contains("s3") && shown.is_subset(&accepted), "{shown:?}");

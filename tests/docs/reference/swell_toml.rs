@@ -15,13 +15,20 @@ pub fn page() -> Vec<String> {
     let root = json_schema();
     let mut blocks = vec![INTRODUCTION.to_owned(), "## Top level".to_owned()];
     describe(&root, "", &root, &mut blocks);
-    let types = root["$defs"].as_object().unwrap().iter().filter(|(_, definition)| is_named_type(definition));
-    let rows = types.map(|(name, definition)| vec![type_name(name), form(&root, definition), prose(description(definition))]);
+    let types = root["$defs"]
+        .as_object()
+        .unwrap()
+        .iter()
+        .filter(|(_, definition)| is_named_type(definition));
+    let rows = types.map(|(name, definition)| {
+        vec![type_name(name), form(&root, definition), prose(description(definition))]
+    });
     blocks.extend(["## Types".to_owned(), table(&["Type", "Written as", "Meaning"], rows)]);
     blocks
 }
 
-/// Adds the keys of a table, and then a section for each table below it. `prefix` is the table's path with a final dot.
+/// Adds the keys of a table, and then a section for each table below it. `prefix` is the table's
+/// path with a final dot.
 fn describe(root: &Value, prefix: &str, schema: &Value, blocks: &mut Vec<String>) {
     let (mut rows, mut sections) = (Vec::new(), Vec::new());
     for (key, property) in schema["properties"].as_object().unwrap() {
@@ -31,9 +38,17 @@ fn describe(root: &Value, prefix: &str, schema: &Value, blocks: &mut Vec<String>
             (&property["items"], format!("[[{path}]]")),
             (&property["additionalProperties"], format!("[{path}.NAME]")),
         ];
-        match ways_down.into_iter().find(|(inner, _)| resolve(root, inner).get("properties").is_some()) {
+        match ways_down
+            .into_iter()
+            .find(|(inner, _)| resolve(root, inner).get("properties").is_some())
+        {
             Some((inner, header)) => {
-                rows.push(vec![code(key), link(&code(&header), &header), String::new(), prose(description(property))]);
+                rows.push(vec![
+                    code(key),
+                    link(&code(&header), &header),
+                    String::new(),
+                    prose(description(property)),
+                ]);
                 sections.push((resolve(root, inner), header));
             }
             None => rows.push(row(root, schema, key)),
@@ -43,7 +58,10 @@ fn describe(root: &Value, prefix: &str, schema: &Value, blocks: &mut Vec<String>
     for (inner, header) in sections {
         // Some descriptions begin with the table's header.
         let about = description(inner);
-        let about = about.split_once("`: ").filter(|_| about.starts_with('`')).map_or(about, |(_, rest)| rest);
+        let about = about
+            .split_once("`: ")
+            .filter(|_| about.starts_with('`'))
+            .map_or(about, |(_, rest)| rest);
         let level = if prefix.is_empty() { "##" } else { "###" };
         blocks.extend([format!("{level} `{header}`"), prose(&capitalized(about))]);
         describe(root, &format!("{}.", header.trim_matches(['[', ']'])), inner, blocks);
@@ -53,12 +71,18 @@ fn describe(root: &Value, prefix: &str, schema: &Value, blocks: &mut Vec<String>
 fn row(root: &Value, parent: &Value, key: &str) -> Vec<String> {
     let property = &parent["properties"][key];
     let (mut meaning, in_words) = split_default(description(property));
-    for choice in choices(resolve(root, property)).iter().filter(|choice| choice.get("description").is_some()) {
+    for choice in
+        choices(resolve(root, property)).iter().filter(|choice| choice.get("description").is_some())
+    {
         meaning += &format!("<br>{}: {}", form(root, choice), prose(description(choice)));
     }
-    let is_required = parent["required"].as_array().is_some_and(|keys| keys.iter().any(|other| other.as_str() == Some(key)));
+    let is_required = parent["required"]
+        .as_array()
+        .is_some_and(|keys| keys.iter().any(|other| other.as_str() == Some(key)));
     let without = if is_required { "required" } else { "none" };
-    let default = in_words.or_else(|| property.get("default").map(literal)).unwrap_or_else(|| without.to_owned());
+    let default = in_words
+        .or_else(|| property.get("default").map(literal))
+        .unwrap_or_else(|| without.to_owned());
     vec![code(key), form(root, property), default, meaning]
 }
 
@@ -67,7 +91,11 @@ fn form(root: &Value, schema: &Value) -> String {
     let any_of = |forms: Vec<String>| forms.join(" or ");
     if let Some(name) = reference(schema) {
         let definition = resolve(root, schema);
-        if is_named_type(definition) { link(&type_name(name), "Types") } else { form(root, definition) }
+        if is_named_type(definition) {
+            link(&type_name(name), "Types")
+        } else {
+            form(root, definition)
+        }
     } else if !choices(schema).is_empty() {
         any_of(choices(schema).iter().map(|choice| form(root, choice)).collect())
     } else if let Some(values) = schema["enum"].as_array() {
@@ -75,7 +103,10 @@ fn form(root: &Value, schema: &Value) -> String {
     } else if let Some(value) = schema.get("const") {
         literal(value)
     } else if let Some(properties) = schema["properties"].as_object() {
-        format!("`{{ {} }}`", properties.keys().map(|key| format!("{key} = …")).collect::<Vec<_>>().join(", "))
+        format!(
+            "`{{ {} }}`",
+            properties.keys().map(|key| format!("{key} = …")).collect::<Vec<_>>().join(", ")
+        )
     } else {
         match schema["type"].as_str().unwrap() {
             "array" => format!("list of {}s", form(root, &schema["items"])),
@@ -85,9 +116,11 @@ fn form(root: &Value, schema: &Value) -> String {
     }
 }
 
-/// Whether a definition is explained in the section of types. Tables and described choices are explained where they are used.
+/// Whether a definition is explained in the section of types. Tables and described choices are
+/// explained where they are used.
 fn is_named_type(definition: &Value) -> bool {
-    definition.get("properties").is_none() && choices(definition).iter().all(|choice| choice.get("description").is_none())
+    definition.get("properties").is_none()
+        && choices(definition).iter().all(|choice| choice.get("description").is_none())
 }
 
 /// Turns `SizeText` into "size", and `SecretUse` into "secret use".
@@ -115,7 +148,9 @@ fn choices(schema: &Value) -> &[Value] {
 }
 
 fn description(schema: &Value) -> &str {
-    schema["description"].as_str().unwrap_or_else(|| panic!("give this part of the pipeline file a doc comment: {schema}"))
+    schema["description"]
+        .as_str()
+        .unwrap_or_else(|| panic!("give this part of the pipeline file a doc comment: {schema}"))
 }
 
 fn literal(value: &Value) -> String {

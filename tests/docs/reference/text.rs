@@ -4,7 +4,8 @@ use crate::links::slug;
 
 /// A table whose cells are Markdown.
 pub fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let mut lines = vec![format!("| {} |", head.join(" | ")), format!("|{}", "---|".repeat(head.len()))];
+    let mut lines =
+        vec![format!("| {} |", head.join(" | ")), format!("|{}", "---|".repeat(head.len()))];
     for row in rows {
         let cells: Vec<String> = row.iter().map(|cell| cell.replace('|', "\\|")).collect();
         lines.push(format!("| {} |", cells.join(" | ")));
@@ -44,15 +45,19 @@ pub fn capitalized(text: &str) -> String {
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }
 
-/// Takes the sentence `Default: VALUE.` out of a comment. Returns the rest of the comment and the value, both as Markdown.
+/// Takes the sentence `Default: VALUE.` out of a comment. Returns the rest of the comment and the
+/// value, both as Markdown.
 pub fn split_default(comment: &str) -> (String, Option<String>) {
     let comment = one_line(comment);
-    let Some((before, rest)) = comment.split_once("Default: ") else { return (prose(&comment), None) };
+    let Some((before, rest)) = comment.split_once("Default: ") else {
+        return (prose(&comment), None);
+    };
     let (value, after) = rest.split_once(". ").unwrap_or((rest.trim_end_matches('.'), ""));
     (prose(&format!("{before}{after}")), Some(prose(value)))
 }
 
-/// Each line of a Rust source that is no doc comment, with the doc comment above it as Markdown. It also reads the input of macros.
+/// Each line of a Rust source that is no doc comment, with the doc comment above it as Markdown. It
+/// also reads the input of macros.
 pub fn documented_lines(source: &str) -> Vec<(&str, String)> {
     let (mut lines, mut comment) = (Vec::new(), String::new());
     for line in source.lines().map(str::trim) {
@@ -66,7 +71,8 @@ pub fn documented_lines(source: &str) -> Vec<(&str, String)> {
 
 #[test]
 fn comments_keep_their_text_in_a_table() {
-    let (meaning, default) = split_default("Any of <a> | *, or\n `<b>*`. Default: `a.b`, or\n 1.5. Mind that.");
+    let (meaning, default) =
+        split_default("Any of <a> | *, or\n `<b>*`. Default: `a.b`, or\n 1.5. Mind that.");
     let row = vec![meaning, default.unwrap()];
     assert_eq!(
         table(&["a", "b"], [row]),

@@ -1,4 +1,5 @@
-//! The slow tests of canaries: other defects, other fleets, blue-green, and faults of gateways and servers.
+//! The slow tests of canaries: other defects, other fleets, blue-green, and faults of gateways and
+//! servers.
 
 mod gates;
 
@@ -7,7 +8,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::shop::{
-    Behavior, CANARY, FAILS_HALF, GOOD, HOST, Shop, assert_all_get, assert_failed_first_bake, id, instances, users,
+    Behavior, CANARY, FAILS_HALF, GOOD, HOST, Shop, assert_all_get, assert_failed_first_bake, id,
+    instances, users,
 };
 use crate::{
     harness::{Client, free_port, isolation_is_here},
@@ -24,7 +26,13 @@ fn releases_that_fail_a_tenth_or_take_three_times_as_long_go_back_in_the_first_s
     }
     let (dev, mut shop) = Shop::on_targets(2);
     let users = users(dev.gateway);
-    shop.assert_rolled_back(&dev, &users, Behavior { failing: 0.1, ..GOOD }, r#"bake = "20s""#, "failed");
+    shop.assert_rolled_back(
+        &dev,
+        &users,
+        Behavior { failing: 0.1, ..GOOD },
+        r#"bake = "20s""#,
+        "failed",
+    );
     shop.assert_rolled_back(&dev, &users, Behavior { delay_ms: 150, ..GOOD }, CANARY, " ms");
 }
 
@@ -38,7 +46,10 @@ fn one_target_is_enough_for_a_canary_and_the_old_release_stops_after_its_warm_ti
     shop.assert_rolled_back(&dev, &users, FAILS_HALF, CANARY, "failed");
     shop.assert_deployed(&dev, &users, &format!("{CANARY}\nkeep_warm = \"3s\""));
     let failures = users.so_far().failures.len();
-    dev.wait_until("the old release has stopped", |dev| matches!(&instances(dev)[..], [(release, _)] if release == "shop@3"));
+    dev.wait_until(
+        "the old release has stopped",
+        |dev| matches!(&instances(dev)[..], [(release, _)] if release == "shop@3"),
+    );
     dev.ok(&["rollback", "shop", "--why", "a test"]);
     assert_all_get(&dev, &users, "shop 1");
     assert_eq!(users.stop().failures[failures..], Vec::<String>::new());
@@ -67,14 +78,20 @@ fn six_targets_behind_two_gateways_end_right_though_the_leader_is_killed_during_
         let leader = servers.leader();
         let client = servers.at(servers.others(leader)[0]);
         shop.push(&client, behavior, CANARY);
-        shop.rollout_when(&client, "traffic", |rollout| rollout["traffic"]["share"].as_f64() > Some(0.0));
+        shop.rollout_when(&client, "traffic", |rollout| {
+            rollout["traffic"]["share"].as_f64() > Some(0.0)
+        });
         servers.kill(leader);
         let rollout = shop.ended(&client);
         if behavior.failing > 0.0 {
             assert_failed_first_bake(&rollout, "failed");
             users.iter().for_each(|users| shop.assert_gone(&client, users));
         } else {
-            assert_eq!((&rollout["state"], &rollout["not_judged"]), (&"deployed".into(), &Value::Null), "{rollout:#}");
+            assert_eq!(
+                (&rollout["state"], &rollout["not_judged"]),
+                (&"deployed".into(), &Value::Null),
+                "{rollout:#}"
+            );
             users.iter().for_each(|users| assert_all_get(&client, users, &shop.page()));
             assert_eq!(users.each_ref().map(|users| users.so_far().failures.len()), failures);
         }
@@ -114,7 +131,8 @@ fn blue_green_switches_back_by_itself_on_abort_and_on_rollback() {
 
 /// The page that the user `id` gets.
 fn page_of(client: &Client, id: u32) -> String {
-    let (status, page) = ask_with(client.gateway, HOST, "/healthz", &format!("X-User-Id: {id}\r\n")).unwrap();
+    let (status, page) =
+        ask_with(client.gateway, HOST, "/healthz", &format!("X-User-Id: {id}\r\n")).unwrap();
     assert_eq!(status, 200, "{page}");
     page
 }
@@ -129,7 +147,9 @@ fn user_changes_release_once_and_only_testers_choose_theirs() {
     let mut met: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     let mut on_new = Vec::new();
     for share in [5.0, 25.0, 50.0] {
-        let is_baking = |rollout: &Value| rollout["traffic"]["share"] == share && rollout["gate"]["gate"] == "bake";
+        let is_baking = |rollout: &Value| {
+            rollout["traffic"]["share"] == share && rollout["gate"]["gate"] == "bake"
+        };
         let rollout = shop.rollout_when(&dev, &format!("{share}% of the traffic"), is_baking);
         for _ in 0..3 {
             (0..200).for_each(|user| met.entry(user).or_default().push(page_of(&dev, user)));
@@ -139,15 +159,27 @@ fn user_changes_release_once_and_only_testers_choose_theirs() {
         let (user, _) = met.iter().find(|(_, pages)| pages.last().unwrap() == "shop 1\n").unwrap();
         let preview = dev.get(&format!("/v1/rollouts/{}/preview", id(&rollout)));
         let as_tester = |token: &str| {
-            let fields = format!("X-User-Id: {user}\r\n{}: {token}\r\n", preview["header"].as_str().unwrap());
+            let fields = format!(
+                "X-User-Id: {user}\r\n{}: {token}\r\n",
+                preview["header"].as_str().unwrap()
+            );
             ask_with(dev.gateway, HOST, "/healthz", &fields).unwrap().1
         };
-        assert_eq!([as_tester(preview["token"].as_str().unwrap()), as_tester("guess")], ["shop 2\n", "shop 1\n"]);
+        assert_eq!(
+            [as_tester(preview["token"].as_str().unwrap()), as_tester("guess")],
+            ["shop 2\n", "shop 1\n"]
+        );
         dev.ok(&["promote", id(&rollout)]);
     }
-    assert!(on_new.is_sorted() && on_new[0] < 30 && (60..140).contains(&on_new[2]), "of 200 users: {on_new:?}");
+    assert!(
+        on_new.is_sorted() && on_new[0] < 30 && (60..140).contains(&on_new[2]),
+        "of 200 users: {on_new:?}"
+    );
     assert_eq!(shop.ended(&dev)["state"], "deployed");
-    assert!(met.values().all(|pages| pages.is_sorted()), "a user went back to the old release: {met:?}");
+    assert!(
+        met.values().all(|pages| pages.is_sorted()),
+        "a user went back to the old release: {met:?}"
+    );
 }
 
 #[test]
@@ -155,7 +187,13 @@ fn silent_gateway_pauses_the_rollout_and_is_named() {
     if !isolation_is_here() {
         return;
     }
-    let servers = Servers::start(Setup { servers: 1, runners: 1, agents: 1, gateway: true, ..Setup::default() });
+    let servers = Servers::start(Setup {
+        servers: 1,
+        runners: 1,
+        agents: 1,
+        gateway: true,
+        ..Setup::default()
+    });
     let (client, second) = (servers.at(servers.leader()), free_port());
     servers.add_gateway_at("second-gateway", second, None);
     let mut shop = Shop::deployed(&client);
@@ -164,7 +202,11 @@ fn silent_gateway_pauses_the_rollout_and_is_named() {
     servers.pause("second-gateway");
     shop.push(&client, GOOD, CANARY);
     let paused = shop.rollout_when(&client, "paused", |rollout| !rollout["paused"].is_null());
-    assert!(paused["needs_person"] == true && paused["waits_for"].as_str().unwrap().contains("second-gateway"), "{paused:#}");
+    assert!(
+        paused["needs_person"] == true
+            && paused["waits_for"].as_str().unwrap().contains("second-gateway"),
+        "{paused:#}"
+    );
     assert_eq!(paused["traffic"]["share"], 5.0);
     servers.resume("second-gateway");
     client.ok(&["resume", id(&paused)]);
@@ -183,10 +225,17 @@ fn without_servers_the_split_holds_and_the_fuse_takes_users_from_a_broken_canary
     shop.on_trial(&dev);
     let (_, canary) = instances(&dev).into_iter().find(|(release, _)| release == "shop@2").unwrap();
     dev.without_server(|| {
-        let (before, count) = (users.so_far(), |met: &crate::traffic::Met| met.pages.get("shop 2").copied().unwrap_or(0));
-        dev.wait_until("users have gone on asking", |_| users.so_far().requests() >= before.requests() + 1000);
+        let (before, count) = (users.so_far(), |met: &crate::traffic::Met| {
+            met.pages.get("shop 2").copied().unwrap_or(0)
+        });
+        dev.wait_until("users have gone on asking", |_| {
+            users.so_far().requests() >= before.requests() + 1000
+        });
         let after = users.so_far();
-        assert!((20..100).contains(&(count(&after) - count(&before))), "5% of 1,000: {before:?} {after:?}");
+        assert!(
+            (20..100).contains(&(count(&after) - count(&before))),
+            "5% of 1,000: {before:?} {after:?}"
+        );
         assert_eq!(after.failures, Vec::<String>::new());
 
         ask(canary, HOST, "/break").unwrap();
@@ -200,26 +249,34 @@ fn without_servers_the_split_holds_and_the_fuse_takes_users_from_a_broken_canary
 }
 
 #[test]
-fn releases_that_cannot_be_judged_deploy_and_say_so_and_one_that_fails_its_users_later_is_degraded() {
+fn releases_that_cannot_be_judged_deploy_and_say_so_and_one_that_fails_its_users_later_is_degraded()
+{
     if !isolation_is_here() {
         return;
     }
     let (dev, mut shop) = Shop::on_targets(1);
     let assert_unjudged = |rollout: Value, why: &str| {
         assert!(
-            rollout["state"] == "deployed" && rollout["not_judged"].as_str().is_some_and(|text| text.contains(why)),
+            rollout["state"] == "deployed"
+                && rollout["not_judged"].as_str().is_some_and(|text| text.contains(why)),
             "{rollout:#}"
         );
     };
     assert_unjudged(shop.deploy(&dev, GOOD, r#"bake = "1s""#), "request");
-    shop.push_changed(&dev, GOOD, CANARY, |file| file.replace("http = \"/healthz\"", "port = \"tcp\"").replace("http", "tcp"));
+    shop.push_changed(&dev, GOOD, CANARY, |file| {
+        file.replace("http = \"/healthz\"", "port = \"tcp\"").replace("http", "tcp")
+    });
     assert_unjudged(shop.ended(&dev), "HTTP");
-    shop.push_changed(&dev, FAILS_HALF, CANARY, |file| file.replace("stop = ", "start = \"in-place\"\nstop = "));
+    shop.push_changed(&dev, FAILS_HALF, CANARY, |file| {
+        file.replace("stop = ", "start = \"in-place\"\nstop = ")
+    });
     assert_unjudged(shop.ended(&dev), "in place");
 
     shop.wait_until_served(&dev, dev.gateway);
     let _users = users(dev.gateway);
-    let is = |state| move |dev: &Client| dev.get("/v1/deployments")["items"][0]["health"]["state"] == state;
+    let is = |state| {
+        move |dev: &Client| dev.get("/v1/deployments")["items"][0]["health"]["state"] == state
+    };
     Client::wait_until(&dev, "the deployment is degraded", is("degraded"));
     let status = dev.ok(&["status", "shop"]);
     assert!(status.contains("degraded") && status.contains('%'), "{status}");

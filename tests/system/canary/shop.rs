@@ -1,4 +1,5 @@
-//! The pipeline `shop` of the tests of canaries: releases that pass their probes and serve their users well or badly.
+//! The pipeline `shop` of the tests of canaries: releases that pass their probes and serve their
+//! users well or badly.
 
 use std::net::SocketAddr;
 
@@ -51,7 +52,8 @@ impl Shop {
         let source = client.folder.path().join("shop-source");
         std::fs::create_dir(&source).unwrap();
         std::fs::write(source.join("shop.py"), include_str!("shop.py")).unwrap();
-        let mut shop = Self { repo: Repo::of(client.folder.path(), "shop-work", &source), pushes: 0 };
+        let mut shop =
+            Self { repo: Repo::of(client.folder.path(), "shop-work", &source), pushes: 0 };
         let first = shop.deploy(client, GOOD, r#"bake = "0s""#);
         assert_eq!(first["state"], "deployed", "{first:#}");
         shop.wait_until_served(client, client.gateway);
@@ -76,7 +78,13 @@ impl Shop {
     }
 
     /// The same with another pipeline file.
-    pub fn push_changed(&mut self, client: &Client, behavior: Behavior, deploy: &str, change: impl FnOnce(String) -> String) {
+    pub fn push_changed(
+        &mut self,
+        client: &Client,
+        behavior: Behavior,
+        deploy: &str,
+        change: impl FnOnce(String) -> String,
+    ) {
         self.pushes += 1;
         let (version, Behavior { failing, delay_ms, queue }) = (self.pushes, behavior);
         let file = format!(
@@ -119,26 +127,39 @@ auto = ["main"]
         self.ended(client)
     }
 
-    /// The rollout of the last version, once it has ended. A pause is a failure: nobody is there to end it.
+    /// The rollout of the last version, once it has ended. A pause is a failure: nobody is there to
+    /// end it.
     #[track_caller]
     pub fn ended(&self, client: &Client) -> Value {
-        let rollout =
-            self.rollout_when(client, "ended or paused", |rollout| rollout["ended"] == true || !rollout["paused"].is_null());
+        let rollout = self.rollout_when(client, "ended or paused", |rollout| {
+            rollout["ended"] == true || !rollout["paused"].is_null()
+        });
         assert!(rollout["paused"].is_null(), "{rollout:#}");
         rollout
     }
 
     /// The rollout of the last version, once `condition` holds of it. Fails if it ends before.
     #[track_caller]
-    pub fn rollout_when(&self, client: &Client, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
+    pub fn rollout_when(
+        &self,
+        client: &Client,
+        what: &str,
+        condition: impl Fn(&Value) -> bool,
+    ) -> Value {
         let (release, mut rollout) = (format!("shop@{}", self.pushes), Value::Null);
         client.wait_until(&format!("the rollout of {release} has {what}"), |client| {
             let listed = client.try_get("/v1/rollouts?pipeline=shop&limit=1").unwrap_or_default();
             let newest = &listed["items"][0];
             let id = newest["id"].as_str().filter(|_| newest["release"] == release);
-            let Some(shown) = id.and_then(|id| client.try_get(&format!("/v1/rollouts/{id}"))) else { return false };
+            let Some(shown) = id.and_then(|id| client.try_get(&format!("/v1/rollouts/{id}")))
+            else {
+                return false;
+            };
             rollout = shown;
-            assert!(condition(&rollout) || rollout["ended"] == false, "it ended before it had {what}: {rollout:#}");
+            assert!(
+                condition(&rollout) || rollout["ended"] == false,
+                "it ended before it had {what}: {rollout:#}"
+            );
             condition(&rollout)
         });
         rollout
@@ -147,12 +168,22 @@ auto = ["main"]
     /// The rollout of the last version, once users have been served by it.
     #[track_caller]
     pub fn on_trial(&self, client: &Client) -> Value {
-        self.rollout_when(client, "served users", |rollout| rollout["traffic"]["new"]["requests"].as_u64() > Some(0))
+        self.rollout_when(client, "served users", |rollout| {
+            rollout["traffic"]["new"]["requests"].as_u64() > Some(0)
+        })
     }
 
-    /// Pushes a bad version under `users`, which must be rolled back in its first bake, for the reason that `evidence` is a part of.
+    /// Pushes a bad version under `users`, which must be rolled back in its first bake, for the
+    /// reason that `evidence` is a part of.
     #[track_caller]
-    pub fn assert_rolled_back(&mut self, client: &Client, users: &Traffic, behavior: Behavior, deploy: &str, evidence: &str) {
+    pub fn assert_rolled_back(
+        &mut self,
+        client: &Client,
+        users: &Traffic,
+        behavior: Behavior,
+        deploy: &str,
+        evidence: &str,
+    ) {
         let rollout = self.deploy(client, behavior, deploy);
         assert_failed_first_bake(&rollout, evidence);
         self.assert_gone(client, users);
@@ -162,7 +193,9 @@ auto = ["main"]
     #[track_caller]
     pub fn assert_gone(&self, client: &Client, users: &Traffic) {
         let before = users.so_far();
-        client.wait_until("users have gone on asking", |_| users.so_far().requests() > before.requests() + 100);
+        client.wait_until("users have gone on asking", |_| {
+            users.so_far().requests() > before.requests() + 100
+        });
         let after = users.so_far();
         assert_eq!(
             (after.pages.get(&self.page()), after.failures.len()),
@@ -170,12 +203,17 @@ auto = ["main"]
         );
     }
 
-    /// Pushes a good version, which must be judged, and reach every one of `users` without a failed request.
+    /// Pushes a good version, which must be judged, and reach every one of `users` without a failed
+    /// request.
     #[track_caller]
     pub fn assert_deployed(&mut self, client: &Client, users: &Traffic, deploy: &str) {
         let failures = users.so_far().failures.len();
         let rollout = self.deploy(client, GOOD, deploy);
-        assert_eq!((&rollout["state"], &rollout["not_judged"]), (&"deployed".into(), &Value::Null), "{rollout:#}");
+        assert_eq!(
+            (&rollout["state"], &rollout["not_judged"]),
+            (&"deployed".into(), &Value::Null),
+            "{rollout:#}"
+        );
         assert_all_get(client, users, &self.page());
         assert_eq!(users.so_far().failures[failures..], Vec::<String>::new());
     }
@@ -207,8 +245,10 @@ pub fn assert_all_get(client: &Client, users: &Traffic, page: &str) {
 #[track_caller]
 pub fn assert_failed_first_bake(rollout: &Value, evidence: &str) {
     let verdicts = rollout["verdicts"].as_array().unwrap();
-    let gates: Vec<_> =
-        verdicts.iter().map(|verdict| format!("{} {}", verdict["gate"], verdict["verdict"]).replace('"', "")).collect();
+    let gates: Vec<_> = verdicts
+        .iter()
+        .map(|verdict| format!("{} {}", verdict["gate"], verdict["verdict"]).replace('"', ""))
+        .collect();
     assert_eq!(
         (rollout["state"].as_str(), gates.join(", ").as_str()),
         (Some("rolled-back"), "convergence pass, analysis fail"),
@@ -223,11 +263,15 @@ pub fn id(rollout: &Value) -> &str {
     rollout["id"].as_str().unwrap()
 }
 
-/// The instances of `shop` that pass their probes, as service discovery lists them: release and address.
+/// The instances of `shop` that pass their probes, as service discovery lists them: release and
+/// address.
 pub fn instances(client: &Client) -> Vec<(String, SocketAddr)> {
     let groups = client.get("/v1/discovery/prometheus?pipeline=shop");
     let instance = |group: &Value| {
-        (group["labels"]["release"].as_str().unwrap().to_owned(), group["targets"][0].as_str().unwrap().parse().unwrap())
+        (
+            group["labels"]["release"].as_str().unwrap().to_owned(),
+            group["targets"][0].as_str().unwrap().parse().unwrap(),
+        )
     };
     groups.as_array().unwrap().iter().map(instance).collect()
 }

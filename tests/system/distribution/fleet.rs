@@ -1,4 +1,5 @@
-//! Agents and caches in network namespaces, and releases that are large enough to be watched on their way.
+//! Agents and caches in network namespaces, and releases that are large enough to be watched on
+//! their way.
 
 use std::{cell::Cell, collections::BTreeMap, fs};
 
@@ -49,7 +50,12 @@ impl Fleet {
         let mut fleet = Self::start(setup);
         fleet.add("cache", "eu", "a", &format!("--cache=100MiB --upload-rate={upload_rate}"));
         (1..=agents).for_each(|number| {
-            fleet.add(&format!("web-{number}"), "eu", "a", &format!("--label=role=web --upload-rate={upload_rate}"))
+            fleet.add(
+                &format!("web-{number}"),
+                "eu",
+                "a",
+                &format!("--label=role=web --upload-rate={upload_rate}"),
+            )
         });
         fleet.wait_for_agents();
         fleet
@@ -60,13 +66,29 @@ impl Fleet {
         let (machine, data) = (Machine::new(self.machines.len() as u8 + 1), self.client().data());
         if let Some(size) = self.disk {
             fs::create_dir(self.servers.data(name)).unwrap();
-            mount(&["-t", "tmpfs", "-o", &format!("size={size},mode=755"), "tmpfs", &self.servers.data(name).to_string_lossy()]);
+            mount(&[
+                "-t",
+                "tmpfs",
+                "-o",
+                &format!("size={size},mode=755"),
+                "tmpfs",
+                &self.servers.data(name).to_string_lossy(),
+            ]);
         }
         let place = format!("--region={region} --zone={zone}");
-        let token = self.swell(&format!("cluster token --role=agent {place} --label=role=* --cache"));
-        let line = format!("agent --config=/dev/null --join={} --address={} {place} {flags}", token.trim(), machine.address);
+        let token =
+            self.swell(&format!("cluster token --role=agent {place} --label=role=* --cache"));
+        let line = format!(
+            "agent --config=/dev/null --join={} --address={} {place} {flags}",
+            token.trim(),
+            machine.address
+        );
         let mut command = self.servers.command(name, &Vec::from_iter(line.split_whitespace()));
-        command.arg("--service-data").arg(data.join("services").join(name)).arg("--id-claims").arg(data.join("ids"));
+        command
+            .arg("--service-data")
+            .arg(data.join("services").join(name))
+            .arg("--id-claims")
+            .arg(data.join("ids"));
         machine.host(&mut command);
         self.servers.spawn(name, command);
         self.machines.insert(name.to_owned(), machine);
@@ -85,7 +107,8 @@ impl Fleet {
         self.client().ok(&Vec::from_iter(line.split(' ')))
     }
 
-    /// Starts a rollout of a new release of `pipeline`, with `size` random bytes, and returns its id.
+    /// Starts a rollout of a new release of `pipeline`, with `size` random bytes, and returns its
+    /// id.
     pub fn deploy(&self, pipeline: &str, size: u64, settings: &str) -> String {
         let (number, client) = (self.releases.replace(self.releases.get() + 1) + 1, self.client());
         let file = format!(
@@ -108,8 +131,13 @@ impl Fleet {
         fs::write(out.join("noise"), noise).unwrap();
         fs::write(out.join("shop.py"), include_str!("../canary/shop.py")).unwrap();
         fs::write(client.folder.path().join("swell.toml"), file).unwrap();
-        self.swell(&format!("artifact push {pipeline} out --file=swell.toml --commit={number:040x}"));
-        let release = client.get(&format!("/v1/pipelines/{pipeline}"))["newest_release"].as_str().unwrap().to_owned();
+        self.swell(&format!(
+            "artifact push {pipeline} out --file=swell.toml --commit={number:040x}"
+        ));
+        let release = client.get(&format!("/v1/pipelines/{pipeline}"))["newest_release"]
+            .as_str()
+            .unwrap()
+            .to_owned();
         self.swell(&format!("deploy {pipeline} --env=production --detach --release={release}"));
         client.get("/v1/rollouts?limit=1")["items"][0]["id"].as_str().unwrap().to_owned()
     }
@@ -117,7 +145,9 @@ impl Fleet {
     /// Deploys a small release of `shop`, and has a user ask for it from now on.
     pub fn serve(&self) -> Traffic {
         self.finish(&self.deploy("shop", 0, AT_ONCE));
-        self.client().wait_until("the gateway routes", |client| matches!(ask(client.gateway, HOST, "/"), Ok((200, _))));
+        self.client().wait_until("the gateway routes", |client| {
+            matches!(ask(client.gateway, HOST, "/"), Ok((200, _)))
+        });
         Traffic::start(self.client().gateway, HOST, 1)
     }
 
@@ -132,14 +162,17 @@ impl Fleet {
     /// Waits until so many targets have the whole artifact.
     #[track_caller]
     pub fn wait_for_complete(&self, rollout: &str, targets: u64) {
-        self.servers
-            .wait_until(&format!("{targets} have the artifact"), |_| self.spread(rollout)["complete"].as_u64() >= Some(targets));
+        self.servers.wait_until(&format!("{targets} have the artifact"), |_| {
+            self.spread(rollout)["complete"].as_u64() >= Some(targets)
+        });
     }
 
     /// Waits until the targets after the canary have some pieces.
     #[track_caller]
     pub fn wait_until_midway(&self, rollout: &str) {
-        self.servers.wait_until("pieces go from peer to peer", |_| self.spread(rollout)["peer_bytes"].as_u64() > Some(SIZE));
+        self.servers.wait_until("pieces go from peer to peer", |_| {
+            self.spread(rollout)["peer_bytes"].as_u64() > Some(SIZE)
+        });
         assert_eq!(self.spread(rollout)["complete"], 1, "it was too fast to be disturbed");
     }
 
@@ -166,15 +199,25 @@ impl Fleet {
     pub fn metric(&self, name: &str) -> u64 {
         let of_server = |server| {
             let text = self.servers.at(server).get("/metrics");
-            text.as_str().unwrap().lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok()).unwrap()
+            text.as_str()
+                .unwrap()
+                .lines()
+                .find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
+                .unwrap()
         };
         self.servers.running().into_iter().map(of_server).sum()
     }
 
-    /// Bytes that the agent `name` received from `source` in the last fetch that it completed, by its log.
+    /// Bytes that the agent `name` received from `source` in the last fetch that it completed, by
+    /// its log.
     pub fn received(&self, name: &str, source: &str) -> u64 {
         let log = self.servers.log(name);
         let after = log.rsplit_once(&format!("from_{source}")).unwrap().1;
-        after.split(|c: char| !c.is_ascii_digit()).find(|digits| !digits.is_empty()).unwrap().parse().unwrap()
+        after
+            .split(|c: char| !c.is_ascii_digit())
+            .find(|digits| !digits.is_empty())
+            .unwrap()
+            .parse()
+            .unwrap()
     }
 }

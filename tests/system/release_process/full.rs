@@ -1,4 +1,5 @@
-//! The slow tests of the release process: those that kill processes, wait for the clock, or install an SDK.
+//! The slow tests of the release process: those that kill processes, wait for the clock, or install
+//! an SDK.
 
 mod django;
 
@@ -13,7 +14,9 @@ fn with_restarts(servers: &Servers, test: impl FnOnce()) {
     let (alive, ended) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
         scope.spawn(move || {
-            while ended.recv_timeout(std::time::Duration::from_millis(500)) == Err(mpsc::RecvTimeoutError::Timeout) {
+            while ended.recv_timeout(std::time::Duration::from_millis(500))
+                == Err(mpsc::RecvTimeoutError::Timeout)
+            {
                 servers
                     .numbers()
                     .into_iter()
@@ -32,15 +35,24 @@ fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person()
     if !isolation_is_here() {
         return;
     }
-    let (servers, ledger) = (Servers::start(Setup { agents: 1, ..Setup::default() }), Ledger::start());
+    let (servers, ledger) =
+        (Servers::start(Setup { agents: 1, ..Setup::default() }), Ledger::start());
     let client = servers.at(1);
     let shop = Project::create(&client, "shop");
-    let file = |more: &str| format!("{IDLE}{}{more}\n[deploy.production]\nbefore = 'migrate'", ledger.task("migrate"));
+    let file = |more: &str| {
+        format!("{IDLE}{}{more}\n[deploy.production]\nbefore = 'migrate'", ledger.task("migrate"))
+    };
     let resolve = |rollout: &str, decision: &str| {
         let waiting = assert_reaches(&client, rollout, "task-unknown");
         assert_eq!(changed(&waiting), 0);
         ledger.assert_no_call();
-        client.ok(&["task", "resolve", waiting["tasks"][0]["id"].as_str().unwrap(), decision, "--why=checked"]);
+        client.ok(&[
+            "task",
+            "resolve",
+            waiting["tasks"][0]["id"].as_str().unwrap(),
+            decision,
+            "--why=checked",
+        ]);
     };
     let ends = |rollout: &str| {
         assert_reaches(&client, rollout, "deployed");
@@ -53,14 +65,16 @@ fn migration_runs_once_whoever_is_killed_and_an_unknown_end_waits_for_a_person()
             ledger.next().exit(0);
             ends(&rollout);
         }
-        // The agent dies between the commit and the start, so nobody can know that the command never ran.
+        // The agent dies between the commit and the start, so nobody can know that the command
+        // never ran.
         servers.inject("web-1", "agent::task_committed", 1);
         let rollout = shop.deploy(&file(""));
         resolve(&rollout, "retry");
         ledger.next().exit(0);
         ends(&rollout);
 
-        // Each server in turn dies before or after it commits a start. Then the leader dies while the command runs.
+        // Each server in turn dies before or after it commits a start. Then the leader dies while
+        // the command runs.
         for point in ["task::before_step", "task::after_step"] {
             servers.numbers().into_iter().for_each(|server| servers.inject(server, point, 1));
             let rollout = shop.deploy(&file(""));
@@ -88,11 +102,14 @@ fn scheduled_job_runs_once_for_each_due_time_on_six_targets_across_a_change_of_l
     if !isolation_is_here() {
         return;
     }
-    let (servers, ledger) = (Servers::start(Setup { agents: 6, ..Setup::default() }), Ledger::start());
+    let (servers, ledger) =
+        (Servers::start(Setup { agents: 6, ..Setup::default() }), Ledger::start());
     let leader = servers.leader();
     let client = servers.at(servers.others(leader)[0]);
-    Project::create(&client, "shop")
-        .deployed(&format!("{IDLE}{}cron = '*/4 * * * * *'\n[deploy.production]\nbake = '0s'", ledger.task("report")));
+    Project::create(&client, "shop").deployed(&format!(
+        "{IDLE}{}cron = '*/4 * * * * *'\n[deploy.production]\nbake = '0s'",
+        ledger.task("report")
+    ));
     let mut called = Vec::new();
     for number in 0..9 {
         let call = ledger.next();
@@ -125,11 +142,18 @@ fn release_that_fails_only_in_the_second_region_never_reaches_the_third_and_all_
     let shop = Project::create(&client, "shop");
     let file = format!("{IDLE}[deploy.production]\nbake = '1s'\norder = ['eu-west', 'us-*']");
     shop.deployed(&file);
-    let bad = shop.deploy(&file.replace("['sleep', '9999']", "['sh', '-c', 'test ${region} != us-east && exec sleep 9999']"));
+    let bad = shop.deploy(&file.replace(
+        "['sleep', '9999']",
+        "['sh', '-c', 'test ${region} != us-east && exec sleep 9999']",
+    ));
     let rollout = assert_reaches(&client, &bad, "rolled-back");
     let waves = rollout["waves"].as_array().unwrap().iter();
-    let reached: Vec<_> = waves.map(|wave| (wave["region"].as_str().unwrap(), changed(wave))).collect();
-    assert_eq!(reached, [("eu-west", 1), ("eu-west", 1), ("us-east", 1), ("us-east", 0), ("ap-south", 0)]);
+    let reached: Vec<_> =
+        waves.map(|wave| (wave["region"].as_str().unwrap(), changed(wave))).collect();
+    assert_eq!(
+        reached,
+        [("eu-west", 1), ("eu-west", 1), ("us-east", 1), ("us-east", 0), ("ap-south", 0)]
+    );
     let health = &client.get("/v1/deployments")["items"][0];
     assert!(health["stable"] == "shop@1" && health["health"]["state"] == "healthy", "{health:#}");
 }
@@ -139,15 +163,37 @@ fn rollback_passes_a_freeze_and_an_approval_and_holds_the_build_that_ends_after_
     if !isolation_is_here() {
         return;
     }
-    let dev = Dev::start_under(1, Conditions { agent_config: "[policy]\nallow_run = false".to_owned(), ..Conditions::default() });
+    let dev = Dev::start_under(
+        1,
+        Conditions {
+            agent_config: "[policy]\nallow_run = false".to_owned(),
+            ..Conditions::default()
+        },
+    );
     dev.swell(&["env", "create", "production"]);
-    let (shop, file) = (Project::create(&dev, "shop"), format!("{IDLE}[deploy.production]\nauto = ['main']\n"));
+    let (shop, file) =
+        (Project::create(&dev, "shop"), format!("{IDLE}[deploy.production]\nauto = ['main']\n"));
     (0..2).for_each(|_| shop.deployed(&file));
-    assert!(dev.fails(&["run", "shop", "--", "true"], 1).contains("this target's policy forbids `swell run`"));
+    assert!(
+        dev.fails(&["run", "shop", "--", "true"], 1)
+            .contains("this target's policy forbids `swell run`")
+    );
     dev.ok(&["env", "protect", "production", "--approver=bob"]);
-    dev.ok(&["env", "window", "add", "production", "always", "--from=2020-01-01T00:00", "--until=2099-01-01T00:00"]);
+    dev.ok(&[
+        "env",
+        "window",
+        "add",
+        "production",
+        "always",
+        "--from=2020-01-01T00:00",
+        "--until=2099-01-01T00:00",
+    ]);
 
-    fs::write(dev.folder.path().join("out/swell.toml"), format!("package.run = 'sleep 10; cp VERSION $OUT'\n{file}")).unwrap();
+    fs::write(
+        dev.folder.path().join("out/swell.toml"),
+        format!("package.run = 'sleep 10; cp VERSION $OUT'\n{file}"),
+    )
+    .unwrap();
     let repo = Repo::of(dev.folder.path(), "shop", &dev.folder.path().join("out"));
     repo.push(&dev, "shop");
     let build = dev.newest_build("shop", 2);
@@ -165,13 +211,26 @@ fn rollback_passes_a_freeze_and_an_approval_and_holds_the_build_that_ends_after_
     assert_reaches(&dev, "r4", "freeze-window");
     assert_eq!(as_developer(&dev, "bob", "override-freeze r4 --why=hurry").0, 8);
     // This window takes the place of the first, and ends at the next tenth second.
-    dev.ok(&["env", "window", "add", "production", "always", "--from=1-59/20 * * * * *", "--until=*/10 * * * * *"]);
+    dev.ok(&[
+        "env",
+        "window",
+        "add",
+        "production",
+        "always",
+        "--from=1-59/20 * * * * *",
+        "--until=*/10 * * * * *",
+    ]);
     assert_reaches(&dev, "r4", "deployed");
-    dev.wait_until("the window opens again", |dev| dev.get("/v1/environments/production")["freeze_windows"][0]["active"] == true);
-    dev.wait_until("the window closes", |dev| dev.get("/v1/environments/production")["freeze_windows"][0]["active"] == false);
+    dev.wait_until("the window opens again", |dev| {
+        dev.get("/v1/environments/production")["freeze_windows"][0]["active"] == true
+    });
+    dev.wait_until("the window closes", |dev| {
+        dev.get("/v1/environments/production")["freeze_windows"][0]["active"] == false
+    });
 }
 
-/// Answers each connection with the value of the flag `checkout` for the user `ada`, as the SDK gives it.
+/// Answers each connection with the value of the flag `checkout` for the user `ada`, as the SDK
+/// gives it.
 const FLAG_READER: &str = r#"
 import os, socket
 from openfeature import api
@@ -203,18 +262,30 @@ fn openfeature_sdk_sees_changes_keeps_its_value_without_servers_and_reads_only_i
     ["shop", "blog"].into_iter().for_each(|name| Project::create(&client, name).deployed(&file));
     let target = client.get("/v1/targets/web-1");
     let port_of = |name: &str| {
-        let observed = target["observations"].as_array().unwrap().iter().find(|observed| observed["pipeline"] == name).unwrap();
+        let observed = target["observations"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|observed| observed["pipeline"] == name)
+            .unwrap();
         observed["instances"][0]["ports"]["http"].as_u64().unwrap() as u16
     };
     let read = |name: &str| {
         let stream = TcpStream::connect(("127.0.0.1", port_of(name)));
-        stream.ok().and_then(|stream| BufReader::new(stream).lines().next()?.ok()).unwrap_or_default()
+        stream
+            .ok()
+            .and_then(|stream| BufReader::new(stream).lines().next()?.ok())
+            .unwrap_or_default()
     };
-    let sees = |name: &str, value: &str| client.wait_until(&format!("{name} sees {value}"), |_| read(name).starts_with(value));
+    let sees = |name: &str, value: &str| {
+        client.wait_until(&format!("{name} sees {value}"), |_| read(name).starts_with(value))
+    };
     sees("shop", "False FLAG_NOT_FOUND");
-    for (change, value) in
-        [("set shop checkout --on", "True None"), ("set shop checkout --off", "False None"), ("undo shop checkout", "True None")]
-    {
+    for (change, value) in [
+        ("set shop checkout --on", "True None"),
+        ("set shop checkout --off", "False None"),
+        ("undo shop checkout", "True None"),
+    ] {
         client.ok(&Vec::from_iter(["flag"].into_iter().chain(change.split(' '))));
         sees("shop", value);
     }
@@ -225,7 +296,9 @@ fn openfeature_sdk_sees_changes_keeps_its_value_without_servers_and_reads_only_i
     let status = |base: &str| {
         let mut curl = Command::new("curl");
         curl.args(["-s", "--noproxy", "*", "-d", "{}", "-o", "/dev/null", "-w", "%{http_code}"]);
-        text(&curl.arg(format!("{base}ofrep/v1/evaluate/flags")).output().unwrap().stdout).parse::<u16>().unwrap()
+        text(&curl.arg(format!("{base}ofrep/v1/evaluate/flags")).output().unwrap().stdout)
+            .parse::<u16>()
+            .unwrap()
     };
     let own = of_blog.rsplit(' ').next().unwrap();
     assert_eq!(status(own), 200);

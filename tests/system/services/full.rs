@@ -1,4 +1,5 @@
-//! The slow tests of services: those that wait for healing or a lost target, and those that need other programs.
+//! The slow tests of services: those that wait for healing or a lost target, and those that need
+//! other programs.
 
 mod https;
 mod images;
@@ -13,8 +14,10 @@ use crate::servers::{Servers, Setup};
 fn targets_of(client: &Client, service: &str) -> Vec<String> {
     let serves = |name: &String| {
         let target = client.get(&format!("/v1/targets/{name}"));
-        let instances = target["observations"][0]["instances"].as_array().cloned().unwrap_or_default();
-        target["state"] == "connected" && instances.iter().any(|one| one["service"] == service && one["state"] == "serving")
+        let instances =
+            target["observations"][0]["instances"].as_array().cloned().unwrap_or_default();
+        target["state"] == "connected"
+            && instances.iter().any(|one| one["service"] == service && one["state"] == "serving")
     };
     client.get("/v1/targets")["items"]
         .as_array()
@@ -33,12 +36,16 @@ fn frozen_instances_serve_again_without_a_person_and_one_after_the_other() {
     let dev = Dev::start(3);
     let shop = Shop::create(&dev);
     let quick = QUICK.replace("timeout = '5s'", "timeout = '2s', restart_after = '5s'");
-    shop.assert_deployed(
-        &shop.deploy(&format!("[service.web]\ncommand = ['python3', 'app.py']\n{quick}\n[deploy.production]\nbake = '0s'")),
-    );
+    shop.assert_deployed(&shop.deploy(&format!(
+        "[service.web]\ncommand = ['python3', 'app.py']\n{quick}\n[deploy.production]\nbake = '0s'"
+    )));
     for name in ["web-1", "web-2"] {
         let port = dev.get(&format!("/v1/targets/{name}"))["observations"][0]["instances"][0]["ports"]["http"].as_u64().unwrap();
-        write!(TcpStream::connect(("127.0.0.1", port as u16)).unwrap(), "GET /freeze HTTP/1.0\r\nHost: {HOST}\r\n\r\n").unwrap();
+        write!(
+            TcpStream::connect(("127.0.0.1", port as u16)).unwrap(),
+            "GET /freeze HTTP/1.0\r\nHost: {HOST}\r\n\r\n"
+        )
+        .unwrap();
     }
     for serving in 1..=3 {
         dev.wait_until(&format!("{serving} serve"), |dev| targets_of(dev, "web").len() == serving);
@@ -56,7 +63,9 @@ fn frozen_program_behind_a_wrapper_is_replaced_although_its_probe_only_connects(
     let dev = Dev::start(1);
     let shop = Shop::create(&dev);
     let quick = QUICK.replace("http = '/up'", "port = 'http', restart_after = '2s'");
-    shop.assert_deployed(&shop.deploy(&format!("[service.web]\ncommand = ['sh', '-c', 'python3 app.py; true']\n{quick}")));
+    shop.assert_deployed(&shop.deploy(&format!(
+        "[service.web]\ncommand = ['sh', '-c', 'python3 app.py; true']\n{quick}"
+    )));
     let mut visitor = TcpStream::connect(dev.gateway).unwrap();
     write!(visitor, "GET /freeze HTTP/1.0\r\nHost: {HOST}\r\n\r\n").unwrap();
     for serving in [0, 1] {
@@ -72,7 +81,11 @@ fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_los
     }
     let servers = Servers::start(Setup { servers: 1, gateway: true, ..Setup::default() });
     (1..=4).for_each(|number| {
-        servers.add_agent_with(number, &[if number <= 2 { "--label=role=jobs" } else { "--label=role=web" }], None)
+        servers.add_agent_with(
+            number,
+            &[if number <= 2 { "--label=role=jobs" } else { "--label=role=web" }],
+            None,
+        )
     });
     let (client, shop) = (servers.at(1), Shop::create(&servers.at(1)));
     client.wait_for_agents(4);
@@ -84,13 +97,17 @@ fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_los
     shop.assert_deployed(&shop.deploy(&file));
     let (users, worker) = (Traffic::start(client.gateway, HOST, 1), targets_of(&client, "worker"));
     assert!(
-        targets_of(&client, "web") == ["web-3", "web-4"] && matches!(&worker[..], [one] if one.as_str() < "web-3"),
+        targets_of(&client, "web") == ["web-3", "web-4"]
+            && matches!(&worker[..], [one] if one.as_str() < "web-3"),
         "{worker:?}"
     );
     for _ in 0..3 {
         let rollout = shop.deploy(&file);
         shop.assert_deployed(&rollout);
-        assert!(rollout["waves"][0]["targets"]["names"][0].as_str() >= Some("web-3"), "the canary has no users: {rollout:#}");
+        assert!(
+            rollout["waves"][0]["targets"]["names"][0].as_str() >= Some("web-3"),
+            "the canary has no users: {rollout:#}"
+        );
         assert_eq!(targets_of(&client, "worker"), worker);
     }
 
@@ -102,7 +119,9 @@ fn web_servers_and_one_worker_have_their_own_targets_and_the_worker_leaves_a_los
     let moved = targets_of(&client, "worker");
     servers.restart(worker[0].as_str());
     client.wait_for_agents(4);
-    client.wait_until("the first one has stopped its worker", |client| targets_of(client, "worker") == moved);
+    client.wait_until("the first one has stopped its worker", |client| {
+        targets_of(client, "worker") == moved
+    });
     assert_undisturbed(users);
 
     fs::write(client.folder.path().join("swell.toml"), file.replace("'jobs'", "'nobody'")).unwrap();

@@ -1,9 +1,12 @@
-//! `cargo xtask bench [NAME]`: builds the product as it ships, runs a benchmark beside its peer, and writes its section of
-//! docs/internals/benchmark-tables.md. Knows what a benchmark prints, not what it measures.
+//! `cargo xtask bench [NAME]`: builds the product as it ships, runs a benchmark beside its peer,
+//! and writes its section of docs/internals/benchmark-tables.md. Knows what a benchmark prints, not
+//! what it measures.
 //!
-//! `swell-bench NAME` prints JSON lines on standard output: first `{"versions": {PROGRAM: VERSION, …}}`, then a row a line,
-//! `{"bench", "case", "ours", "peer", "ratio", "unit", "goal", "met", "runs", "note"}`. Progress goes to standard error. The program `swell` of the
-//! same build lies in the same folder. Without a name it lists what there is.
+//! `swell-bench NAME` prints JSON lines on standard output: first
+//! `{"versions": {PROGRAM: VERSION, …}}`, then a row a line,
+//! `{"bench", "case", "ours", "peer", "ratio", "unit", "goal", "met", "runs", "note"}`. Progress
+//! goes to standard error. The program `swell` of the same build lies in the same folder. Without a
+//! name it lists what there is.
 
 mod report;
 mod section;
@@ -26,7 +29,8 @@ use crate::{setup, steps, ui};
 /// Not [`crate::product::SELECTION`]: what is measured has no test support in it.
 const BUILD: &str = "build --locked --profile release --package groundswell --package swell-bench --package swell-loadgen --bins";
 
-/// The one benchmark that is not part of `swell-bench`: `ui/tests/bench.mjs`, which prints the same lines.
+/// The one benchmark that is not part of `swell-bench`: `ui/tests/bench.mjs`, which prints the same
+/// lines.
 const UI: &str = "ui";
 
 /// Where results are kept, in the checkout.
@@ -35,7 +39,9 @@ pub const RESULTS: &str = "docs/internals/benchmark-tables.md";
 /// Prints what can be run.
 pub fn list() -> Result<()> {
     steps::run(&mut Command::new(build()?))?;
-    println!("{UI:<10} the dashboard with 50,000 targets, 2,000 pipelines and a log of a million lines");
+    println!(
+        "{UI:<10} the dashboard with 50,000 targets, 2,000 pipelines and a log of a million lines"
+    );
     Ok(())
 }
 
@@ -57,7 +63,9 @@ pub fn run(name: &str) -> Result<()> {
     let status = child.wait().context("failed to wait for swell-bench")?;
     ensure!(status.success(), "benchmark {name} failed ({status}): nothing is written");
     if let Some(error) = wrong {
-        return Err(error.context(format!("benchmark {name} does not print what is expected: nothing is written")));
+        return Err(error.context(format!(
+            "benchmark {name} does not print what is expected: nothing is written"
+        )));
     }
     ensure!(!report.rows.is_empty(), "benchmark {name} measured nothing: nothing is written");
     if let Some(row) = report.rows.iter().find(|row| row.bench != name) {
@@ -99,7 +107,10 @@ pub fn write(path: &Path, name: &str, text: &str) -> Result<()> {
     let before = match fs::read_to_string(path) {
         Ok(before) => before,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => section::HEAD.to_owned(),
-        Err(error) => return Err(error).with_context(|| format!("failed to read {}", path.display())),
+        Err(error) => {
+            return Err(error).with_context(|| format!("failed to read {}", path.display()));
+        }
     };
-    fs::write(path, replace(&before, name, text)).with_context(|| format!("failed to write {}", path.display()))
+    fs::write(path, replace(&before, name, text))
+        .with_context(|| format!("failed to write {}", path.display()))
 }

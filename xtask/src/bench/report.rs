@@ -47,11 +47,20 @@ impl Report {
         if line.trim().is_empty() {
             return Ok(());
         }
-        let value: Value = serde_json::from_str(line).with_context(|| format!("`{line}` is not JSON"))?;
+        let value: Value =
+            serde_json::from_str(line).with_context(|| format!("`{line}` is not JSON"))?;
         if let Some(versions) = value.get("versions") {
-            let versions = versions.as_object().with_context(|| format!("`versions` is no object in `{line}`"))?;
-            let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            self.versions = Some(versions.iter().map(|(program, version)| (program.clone(), text(version))).collect());
+            let versions = versions
+                .as_object()
+                .with_context(|| format!("`versions` is no object in `{line}`"))?;
+            let text =
+                |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            self.versions = Some(
+                versions
+                    .iter()
+                    .map(|(program, version)| (program.clone(), text(version)))
+                    .collect(),
+            );
             return Ok(());
         }
         ensure!(self.versions.is_some(), "a row came before `{{\"versions\": …}}`: `{line}`");
@@ -78,7 +87,17 @@ impl Report {
             let goal = row.goal.clone().unwrap_or_default();
             let met = row.met.map_or("", |met| if met { "yes" } else { "no" }).to_owned();
             let runs = row.runs.to_string();
-            let cells = [row.case.clone(), number(row.ours), peer, ratio, row.unit.clone(), goal, met, runs, row.note.clone()];
+            let cells = [
+                row.case.clone(),
+                number(row.ours),
+                peer,
+                ratio,
+                row.unit.clone(),
+                goal,
+                met,
+                runs,
+                row.note.clone(),
+            ];
             table.push(cells.into());
         }
         table
@@ -86,7 +105,9 @@ impl Report {
 }
 
 fn row(value: &Value) -> Result<Row> {
-    let text = |name: &str| value[name].as_str().map(str::to_owned).with_context(|| format!("`{name}` is no text"));
+    let text = |name: &str| {
+        value[name].as_str().map(str::to_owned).with_context(|| format!("`{name}` is no text"))
+    };
     let optional = |name: &str| match &value[name] {
         Value::Null => Ok(None),
         found => found.as_f64().map(Some).with_context(|| format!("`{name}` is no number")),
@@ -99,7 +120,11 @@ fn row(value: &Value) -> Result<Row> {
         ratio: optional("ratio")?,
         unit: text("unit")?,
         goal: if value["goal"].is_null() { None } else { Some(text("goal")?) },
-        met: if value["met"].is_null() { None } else { Some(value["met"].as_bool().context("`met` is neither true nor false")?) },
+        met: if value["met"].is_null() {
+            None
+        } else {
+            Some(value["met"].as_bool().context("`met` is neither true nor false")?)
+        },
         runs: value["runs"].as_u64().context("`runs` is no whole number")?,
         note: if value["note"].is_null() { String::new() } else { text("note")? },
     })
@@ -123,7 +148,11 @@ fn number(value: f64) -> String {
         }
         grouped.push(digit);
     }
-    if fraction.is_empty() { format!("{sign}{grouped}") } else { format!("{sign}{grouped}.{fraction}") }
+    if fraction.is_empty() {
+        format!("{sign}{grouped}")
+    } else {
+        format!("{sign}{grouped}.{fraction}")
+    }
 }
 
 #[cfg(test)]
@@ -163,7 +192,8 @@ mod tests {
 
     #[test]
     fn numbers_keep_three_digits_and_separate_thousands() {
-        let shown = [0.0, 0.01234, 1.2345, 12.345, 123.45, 1_234.5, 1_234_567.0, -12_345.0].map(number);
+        let shown =
+            [0.0, 0.01234, 1.2345, 12.345, 123.45, 1_234.5, 1_234_567.0, -12_345.0].map(number);
         assert_eq!(shown, ["0", "0.012", "1.23", "12.3", "123", "1,234", "1,234,567", "-12,345"]);
     }
 }

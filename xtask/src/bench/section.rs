@@ -1,4 +1,5 @@
-//! The file of results: a section a benchmark, written whole or not at all. Knows nothing of measuring.
+//! The file of results: a section a benchmark, written whole or not at all. Knows nothing of
+//! measuring.
 
 use std::{fs, process::Command};
 
@@ -29,16 +30,27 @@ pub struct Place {
 impl Place {
     /// This machine, this checkout, now.
     pub fn here() -> Result<Self> {
-        let processor = field("/proc/cpuinfo", "model name").unwrap_or_else(|| std::env::consts::ARCH.to_owned());
+        let processor = field("/proc/cpuinfo", "model name")
+            .unwrap_or_else(|| std::env::consts::ARCH.to_owned());
         let cores = std::thread::available_parallelism().context("failed to count the cores")?;
         let kib: u64 = field("/proc/meminfo", "MemTotal")
             .and_then(|total| total.split_whitespace().next()?.parse().ok())
             .context("failed to read MemTotal in /proc/meminfo")?;
-        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").context("failed to read the kernel's release")?;
-        let machine = format!("{processor}, {cores} cores, {} GiB of memory, Linux {}", kib.div_ceil(1 << 20), kernel.trim());
-        let modified =
-            !printed(Command::new("git").args(["status", "--porcelain", "--", ".", ":!docs/internals/benchmark-tables.md"]))?
-                .is_empty();
+        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")
+            .context("failed to read the kernel's release")?;
+        let machine = format!(
+            "{processor}, {cores} cores, {} GiB of memory, Linux {}",
+            kib.div_ceil(1 << 20),
+            kernel.trim()
+        );
+        let modified = !printed(Command::new("git").args([
+            "status",
+            "--porcelain",
+            "--",
+            ".",
+            ":!docs/internals/benchmark-tables.md",
+        ]))?
+        .is_empty();
         let commit = printed(Command::new("git").args(["rev-parse", "--short=12", "HEAD"]))?;
         let commit = if modified { format!("{commit}-modified") } else { commit };
         Ok(Self { machine, commit, date: printed(Command::new("date").args(["-u", "+%Y-%m-%d"]))? })
@@ -53,20 +65,32 @@ impl Place {
 /// The value of the first `NAME : VALUE` in a file of /proc.
 fn field(path: &str, name: &str) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim_start().strip_prefix(':'))?;
+    let value =
+        text.lines().find_map(|line| line.strip_prefix(name)?.trim_start().strip_prefix(':'))?;
     Some(value.trim().to_owned())
 }
 
 fn printed(command: &mut Command) -> Result<String> {
-    let output = command.current_dir(steps::root()).output().with_context(|| format!("failed to start {command:?}"))?;
-    ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+    let output = command
+        .current_dir(steps::root())
+        .output()
+        .with_context(|| format!("failed to start {command:?}"))?;
+    ensure!(
+        output.status.success(),
+        "{command:?} failed: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// The section of a benchmark, from its heading to its last row.
 pub fn render(name: &str, place: &Place, report: &Report) -> String {
-    let versions: Vec<String> =
-        report.versions.iter().flatten().map(|(program, version)| format!("{program} {version}")).collect();
+    let versions: Vec<String> = report
+        .versions
+        .iter()
+        .flatten()
+        .map(|(program, version)| format!("{program} {version}"))
+        .collect();
     let versions = [&[format!("swell {}", place.commit)], &versions[..]].concat().join(", ");
     format!(
         "## {name}\n\n- Date: {}\n- Machine: {}\n- Versions: {versions}\n\n{}",
@@ -76,7 +100,8 @@ pub fn render(name: &str, place: &Place, report: &Report) -> String {
     )
 }
 
-/// The file with the section `name` replaced by `text`, or appended where there is none; the others stay as they are.
+/// The file with the section `name` replaced by `text`, or appended where there is none; the others
+/// stay as they are.
 pub fn replace(file: &str, name: &str, text: &str) -> String {
     let heading = format!("## {name}");
     let mut parts: Vec<Vec<&str>> = vec![Vec::new()];
@@ -86,7 +111,8 @@ pub fn replace(file: &str, name: &str, text: &str) -> String {
         }
         parts.last_mut().unwrap_or(&mut Vec::new()).push(line);
     }
-    let mut parts: Vec<String> = parts.into_iter().map(|lines| lines.join("\n").trim_end().to_owned()).collect();
+    let mut parts: Vec<String> =
+        parts.into_iter().map(|lines| lines.join("\n").trim_end().to_owned()).collect();
     let text = text.trim_end().to_owned();
     match parts.iter_mut().find(|part| part.lines().next() == Some(heading.as_str())) {
         Some(part) => *part = text,
@@ -101,7 +127,11 @@ mod tests {
     use crate::bench::report::Report;
 
     fn section() -> String {
-        let place = Place { machine: "CPU, 2 cores".into(), commit: "abc".into(), date: "2026-11-24".into() };
+        let place = Place {
+            machine: "CPU, 2 cores".into(),
+            commit: "abc".into(),
+            date: "2026-11-24".into(),
+        };
         let mut report = Report::default();
         report.read(r#"{"versions": {"runc": "1.1.5", "crun": "1.8"}}"#).unwrap();
         report
@@ -128,7 +158,9 @@ mod tests {
 
     #[test]
     fn section_is_replaced_where_it_stands_and_the_others_stay() {
-        let before = format!("{HEAD}\n## a\n\nold a\n\n## start\n\nold start\n\n### detail\n\n## z\n\nold z\n");
+        let before = format!(
+            "{HEAD}\n## a\n\nold a\n\n## start\n\nold start\n\n### detail\n\n## z\n\nold z\n"
+        );
         let after = replace(&before, "start", &section());
         assert!(!after.contains("old start") && !after.contains("### detail"), "{after}");
         let expected = format!("{HEAD}\n## a\n\nold a\n\n{}\n## z\n\nold z\n", section());
@@ -139,6 +171,9 @@ mod tests {
     #[test]
     fn place_of_measurement_is_known_on_this_machine() {
         let place = Place::here().unwrap();
-        assert!(place.machine.contains("cores") && place.date.len() == 10 && place.commit.len() >= 12, "{place:?}");
+        assert!(
+            place.machine.contains("cores") && place.date.len() == 10 && place.commit.len() >= 12,
+            "{place:?}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The cluster of the demonstration: `swell dev` as a child process, and the little that is needed to drive it.
+//! The cluster of the demonstration: `swell dev` as a child process, and the little that is needed
+//! to drive it.
 
 use std::{
     fs::File,
@@ -30,7 +31,13 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts it in `folder`, which is emptied first. The gateway has the port 80 above the API's.
-    pub fn start(program: &Path, folder: &Path, port: u16, servers: u16, agents: u16) -> Result<Self> {
+    pub fn start(
+        program: &Path,
+        folder: &Path,
+        port: u16,
+        servers: u16,
+        agents: u16,
+    ) -> Result<Self> {
         let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let (api, gateway, admin) = (at(port), at(port + 80), at(port + 81));
         for address in (port..port + 2 * servers).map(at).chain([gateway, admin]) {
@@ -43,12 +50,22 @@ impl Cluster {
             }
         }
         if folder.exists() {
-            std::fs::remove_dir_all(folder).with_context(|| format!("cannot empty {}", folder.display()))?;
+            std::fs::remove_dir_all(folder)
+                .with_context(|| format!("cannot empty {}", folder.display()))?;
         }
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+        std::fs::create_dir_all(folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         let log = File::create(folder.join("swell-dev.log")).context("cannot write the log")?;
         let child = Command::new(program)
-            .args(["dev", "--agents", &agents.to_string(), "--listen", &api.to_string(), "--gateway", &gateway.to_string()])
+            .args([
+                "dev",
+                "--agents",
+                &agents.to_string(),
+                "--listen",
+                &api.to_string(),
+                "--gateway",
+                &gateway.to_string(),
+            ])
             .args(["--gateway-admin", &admin.to_string(), "--servers", &servers.to_string()])
             .args(["--data".as_ref(), folder.join("data").as_os_str()])
             .stdin(Stdio::null())
@@ -68,10 +85,14 @@ impl Cluster {
         cluster.wait_until("the agents are connected", |cluster| {
             let targets = cluster.get("/v1/targets?limit=100").unwrap_or_default();
             let connected = |target: &&Value| target["state"] == "connected";
-            Ok(targets["items"].as_array().map_or(0, |targets| targets.iter().filter(connected).count()) >= usize::from(agents))
+            Ok(targets["items"]
+                .as_array()
+                .map_or(0, |targets| targets.iter().filter(connected).count())
+                >= usize::from(agents))
         })?;
         let created = cluster.json(&["token", "create", "ada", "--role", "developer"])?;
-        cluster.developer_token = created["token"].as_str().context("`swell token create` printed no token")?.to_owned();
+        cluster.developer_token =
+            created["token"].as_str().context("`swell token create` printed no token")?.to_owned();
         Ok(cluster)
     }
 
@@ -85,7 +106,8 @@ impl Cluster {
     pub fn swell(&self, arguments: &[&str]) -> Result<(i32, String)> {
         println!("    $ swell {}", arguments.join(" "));
         let output = self.command(arguments).output()?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+        let text = String::from_utf8_lossy(&output.stdout).into_owned()
+            + &String::from_utf8_lossy(&output.stderr);
         Ok((output.status.code().unwrap_or(-1), text))
     }
 
@@ -100,14 +122,22 @@ impl Cluster {
     pub fn json(&self, arguments: &[&str]) -> Result<Value> {
         let output = self.command(&[&["--json"], arguments].concat()).output()?;
         let shown = format!("swell --json {}", arguments.join(" "));
-        ensure!(output.status.success(), "`{shown}` failed ({}): {}", output.status, String::from_utf8_lossy(&output.stderr));
-        serde_json::from_slice(&output.stdout).with_context(|| format!("`{shown}` did not print JSON"))
+        ensure!(
+            output.status.success(),
+            "`{shown}` failed ({}): {}",
+            output.status,
+            String::from_utf8_lossy(&output.stderr)
+        );
+        serde_json::from_slice(&output.stdout)
+            .with_context(|| format!("`{shown}` did not print JSON"))
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(arguments).stdin(Stdio::null());
-        command.env("SWELL_ADDR", format!("http://{}", self.api)).env("SWELL_TOKEN", self.admin_token());
+        command
+            .env("SWELL_ADDR", format!("http://{}", self.api))
+            .env("SWELL_TOKEN", self.admin_token());
         command
     }
 
@@ -119,36 +149,67 @@ impl Cluster {
     }
 
     /// Waits for a condition, with a deadline.
-    pub fn wait_until(&mut self, what: &str, mut condition: impl FnMut(&Self) -> Result<bool>) -> Result<()> {
+    pub fn wait_until(
+        &mut self,
+        what: &str,
+        mut condition: impl FnMut(&Self) -> Result<bool>,
+    ) -> Result<()> {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
-            if let Some(status) = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
+            if let Some(status) =
+                self.child.as_mut().and_then(|child| child.try_wait().ok().flatten())
+            {
                 bail!("`swell dev` ended ({status}); its last words:\n{}", self.log_tail());
             }
             if condition(self).unwrap_or(false) {
                 return Ok(());
             }
-            ensure!(Instant::now() < deadline, "waited {WAIT_MAX:?} until {what}; the last of the log:\n{}", self.log_tail());
+            ensure!(
+                Instant::now() < deadline,
+                "waited {WAIT_MAX:?} until {what}; the last of the log:\n{}",
+                self.log_tail()
+            );
             std::thread::sleep(Duration::from_millis(200));
         }
     }
 
-    /// Sends SIGKILL to the server that leads, which `swell dev` starts again. Requests go to another one from now on.
+    /// Sends SIGKILL to the server that leads, which `swell dev` starts again. Requests go to
+    /// another one from now on.
     pub fn kill_leader(&mut self) -> Result<()> {
         let status = self.json(&["cluster", "status"])?;
-        let leader = status["servers"].as_array().into_iter().flatten().find(|server| server["id"] == status["leader"]);
-        let address: SocketAddr = leader.and_then(|leader| leader["api_address"].as_str()).context("no server leads")?.parse()?;
-        let parent = format!("PPid:\t{}\n", self.child.as_ref().context("`swell dev` does not run")?.id());
+        let leader = status["servers"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|server| server["id"] == status["leader"]);
+        let address: SocketAddr = leader
+            .and_then(|leader| leader["api_address"].as_str())
+            .context("no server leads")?
+            .parse()?;
+        let parent =
+            format!("PPid:\t{}\n", self.child.as_ref().context("`swell dev` does not run")?.id());
         let says = |process: &Path, file, words: &str| {
             std::fs::read_to_string(process.join(file)).is_ok_and(|text| text.contains(words))
         };
         let process = std::fs::read_dir("/proc")?.flatten().find(|process| {
-            says(&process.path(), "status", &parent) && says(&process.path(), "cmdline", &format!("--listen\0{address}\0"))
+            says(&process.path(), "status", &parent)
+                && says(&process.path(), "cmdline", &format!("--listen\0{address}\0"))
         });
         let pid = process.context("the leader has no process")?.file_name();
-        println!("    $ kill -9 {}    # server {}, which leads", pid.to_string_lossy(), status["leader"]);
-        ensure!(Command::new("kill").arg("-KILL").arg(pid).status()?.success(), "failed to kill the leader");
-        self.api = *self.servers.iter().find(|other| **other != address).context("there is no other server")?;
+        println!(
+            "    $ kill -9 {}    # server {}, which leads",
+            pid.to_string_lossy(),
+            status["leader"]
+        );
+        ensure!(
+            Command::new("kill").arg("-KILL").arg(pid).status()?.success(),
+            "failed to kill the leader"
+        );
+        self.api = *self
+            .servers
+            .iter()
+            .find(|other| **other != address)
+            .context("there is no other server")?;
         Ok(())
     }
 
@@ -166,7 +227,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until `swell dev` has stopped everything. The terminal sends Ctrl-C to that process too, and this one ignores it.
+    /// Waits until `swell dev` has stopped everything. The terminal sends Ctrl-C to that process
+    /// too, and this one ignores it.
     pub fn wait_for_ctrl_c(&mut self) -> Result<()> {
         const SIGINT: i32 = 2;
         const SIG_IGN: usize = 1;
@@ -197,12 +259,17 @@ impl Drop for Cluster {
 pub fn ask(address: SocketAddr, host: &str, path: &str, token: &str) -> Result<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-    let authorization = if token.is_empty() { String::new() } else { format!("Authorization: Bearer {token}\r\n") };
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: {host}\r\n{authorization}Connection: close\r\n\r\n")?;
+    let authorization =
+        if token.is_empty() { String::new() } else { format!("Authorization: Bearer {token}\r\n") };
+    write!(
+        stream,
+        "GET {path} HTTP/1.0\r\nHost: {host}\r\n{authorization}Connection: close\r\n\r\n"
+    )?;
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line)?;
-    let status = line.split(' ').nth(1).and_then(|status| status.parse().ok()).context("no answer")?;
+    let status =
+        line.split(' ').nth(1).and_then(|status| status.parse().ok()).context("no answer")?;
     loop {
         let mut field = String::new();
         if reader.read_line(&mut field)? == 0 || field == "\r\n" {

@@ -1,5 +1,6 @@
-//! `cargo xtask demo`: one push from commit to fleet under live traffic, then one that fails its users and is turned back.
-//! It drives the product as a user would, through `swell` and `git`, and must not link it.
+//! `cargo xtask demo`: one push from commit to fleet under live traffic, then one that fails its
+//! users and is turned back. It drives the product as a user would, through `swell` and `git`, and
+//! must not link it.
 
 pub mod cluster;
 mod placement;
@@ -42,10 +43,20 @@ impl Options {
             match *argument {
                 "--keep" => options.keep = true,
                 "--port" => {
-                    let port = arguments.next().and_then(|text| text.parse().ok()).filter(|port| *port > 0);
-                    options.port = Some(port.context(Usage("`--port` needs a number from 1 to 65535".to_owned()))?);
+                    let port = arguments
+                        .next()
+                        .and_then(|text| text.parse().ok())
+                        .filter(|port| *port > 0);
+                    options.port = Some(
+                        port.context(Usage("`--port` needs a number from 1 to 65535".to_owned()))?,
+                    );
                 }
-                other => return Err(Usage(format!("demo does not know `{other}`: it takes [--port N] [--keep]")).into()),
+                other => {
+                    return Err(Usage(format!(
+                        "demo does not know `{other}`: it takes [--port N] [--keep]"
+                    ))
+                    .into());
+                }
             }
         }
         Ok(options)
@@ -82,13 +93,17 @@ fn show(options: &Options) -> Result<()> {
     let folder = std::env::temp_dir().join(format!("groundswell-demo-{}", nix_uid()));
     let mut story = Story::default();
 
-    let mut cluster = story.scene("three servers with their runners, a gateway and six targets in two zones", || {
-        let cluster = Cluster::start(&program, &folder, options.port.unwrap_or(PORT), SERVERS, AGENTS)?;
-        cluster.ok(&["env", "create", "production"])?;
-        cluster.ok(&["repo", "create", "hello"])?;
-        cluster.ok(&["pipeline", "create", "hello", "--repo", "hello"])?;
-        Ok(cluster)
-    })?;
+    let mut cluster = story.scene(
+        "three servers with their runners, a gateway and six targets in two zones",
+        || {
+            let cluster =
+                Cluster::start(&program, &folder, options.port.unwrap_or(PORT), SERVERS, AGENTS)?;
+            cluster.ok(&["env", "create", "production"])?;
+            cluster.ok(&["repo", "create", "hello"])?;
+            cluster.ok(&["pipeline", "create", "hello", "--repo", "hello"])?;
+            Ok(cluster)
+        },
+    )?;
     let repository = Repository::create(&root.join("examples/hello"), &folder.join("hello"))?;
     let unisolated = isolation(&cluster);
     unisolated.iter().for_each(|line| println!("  !! {line}"));
@@ -105,47 +120,67 @@ fn show(options: &Options) -> Result<()> {
         expect(&mut cluster, "deployed", 0)
     })?;
     show_spread(&cluster, &first)?;
-    cluster.wait_until("the gateway routes", |cluster| Ok(ask(cluster.gateway, HOST, "/", "")?.0 == 200))?;
+    cluster.wait_until("the gateway routes", |cluster| {
+        Ok(ask(cluster.gateway, HOST, "/", "")?.0 == 200)
+    })?;
 
     let users = Traffic::start(cluster.gateway, HOST, 4);
-    let second = story.scene("a second version under live traffic, and the leader dies halfway", || {
-        repository.write("VERSION", "2\n")?;
-        repository.commit("the second version")?;
-        repository.push(&cluster)?;
-        roll_out_without_leader(&mut cluster)
-    })?;
+    let second =
+        story.scene("a second version under live traffic, and the leader dies halfway", || {
+            repository.write("VERSION", "2\n")?;
+            repository.commit("the second version")?;
+            repository.push(&cluster)?;
+            roll_out_without_leader(&mut cluster)
+        })?;
     ensure!(users.so_far().failures.is_empty(), "a request failed: {}", users.so_far().failures[0]);
-    let bad = story.scene("a bad version: its health check passes, and it fails half of its users", || {
-        repository.write("VERSION", "3\n")?;
-        repository.write("FLAKY", "")?;
-        repository.commit("a bad idea")?;
-        repository.push(&cluster)?;
-        let bad = expect(&mut cluster, "rolled-back", 2)?;
-        ensure!(bad["wave"] == 1, "it was not stopped at its first wave");
-        Ok(bad)
-    })?;
+    let bad = story.scene(
+        "a bad version: its health check passes, and it fails half of its users",
+        || {
+            repository.write("VERSION", "3\n")?;
+            repository.write("FLAKY", "")?;
+            repository.commit("a bad idea")?;
+            repository.push(&cluster)?;
+            let bad = expect(&mut cluster, "rolled-back", 2)?;
+            ensure!(bad["wave"] == 1, "it was not stopped at its first wave");
+            Ok(bad)
+        },
+    )?;
     println!("{}", indent(&cluster.ok(&["why", bad["id"].as_str().unwrap_or_default()])?, 4));
     let harmed = users.so_far().failures.len();
     let served = bytes_served(&cluster)?;
     story.scene("back to the first version, by hand", || {
-        println!("{}", indent(&cluster.ok(&["rollback", "hello", "--why", "the second one is slow"])?, 4));
+        println!(
+            "{}",
+            indent(&cluster.ok(&["rollback", "hello", "--why", "the second one is slow"])?, 4)
+        );
         ensure!(bytes_served(&cluster)? == served, "the rollback moved bytes");
         Ok(())
     })?;
-    story.scene("an instance breaks after its rollout: seen, read, restarted", || break_and_restart(&mut cluster))?;
+    story.scene("an instance breaks after its rollout: seen, read, restarted", || {
+        break_and_restart(&mut cluster)
+    })?;
     let met = users.stop();
     story.tell(&met, met.pages.get("hello 3").copied().unwrap_or(0), harmed);
-    let first_page = format!("hello {}", std::fs::read_to_string(root.join("examples/hello/VERSION"))?.trim());
-    let versions = [(first_page, first), ("hello 2".to_owned(), second), ("hello 3".to_owned(), bad)];
+    let first_page =
+        format!("hello {}", std::fs::read_to_string(root.join("examples/hello/VERSION"))?.trim());
+    let versions =
+        [(first_page, first), ("hello 2".to_owned(), second), ("hello 3".to_owned(), bad)];
     show_placement(&cluster, &versions, &met)?;
     unisolated.iter().for_each(|line| println!("  !! {line}"));
-    let other =
-        met.failures.iter().enumerate().find(|(place, failure)| *place >= harmed || !failure.contains("no price for you"));
+    let other = met
+        .failures
+        .iter()
+        .enumerate()
+        .find(|(place, failure)| *place >= harmed || !failure.contains("no price for you"));
     ensure!(other.is_none(), "a request failed that the bad version did not answer: {other:?}");
 
     if options.keep || is_watched {
         println!("It keeps running. To look around:\n");
-        println!("  export SWELL_ADDR=http://{} SWELL_TOKEN={}", cluster.api, cluster.admin_token());
+        println!(
+            "  export SWELL_ADDR=http://{} SWELL_TOKEN={}",
+            cluster.api,
+            cluster.admin_token()
+        );
         println!("  {} status", program.display());
         print_dashboard_link(&cluster)?;
     }
@@ -166,7 +201,10 @@ fn show(options: &Options) -> Result<()> {
 }
 
 fn print_dashboard_link(cluster: &Cluster) -> Result<()> {
-    println!("\n  Watch it in the dashboard (the link signs you in once):\n\n    {}\n", text(&cluster.json(&["ui"])?, "url"));
+    println!(
+        "\n  Watch it in the dashboard (the link signs you in once):\n\n    {}\n",
+        text(&cluster.json(&["ui"])?, "url")
+    );
     Ok(())
 }
 
@@ -181,7 +219,8 @@ fn show_spread(cluster: &Cluster, rollout: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Kills the leader when the second rollout has changed some targets and not all, and returns that rollout once it is deployed.
+/// Kills the leader when the second rollout has changed some targets and not all, and returns that
+/// rollout once it is deployed.
 fn roll_out_without_leader(cluster: &mut Cluster) -> Result<Value> {
     let mut rollout = Value::Null;
     cluster.wait_until("the first target runs the second version", |cluster| {
@@ -193,8 +232,9 @@ fn roll_out_without_leader(cluster: &mut Cluster) -> Result<Value> {
     ensure!(rollout["ended"] == false, "the rollout ended before the leader could be killed");
     cluster.kill_leader()?;
     let deployed = expect(cluster, "deployed", 1)?;
-    cluster
-        .wait_until("the killed server is back", |cluster| Ok(cluster.get("/v1/cluster/servers")?["failure_tolerance"] == 1))?;
+    cluster.wait_until("the killed server is back", |cluster| {
+        Ok(cluster.get("/v1/cluster/servers")?["failure_tolerance"] == 1)
+    })?;
     println!("{}", indent(&cluster.ok(&["cluster", "status"])?, 4));
     Ok(deployed)
 }
@@ -204,9 +244,14 @@ fn break_and_restart(cluster: &mut Cluster) -> Result<()> {
     const TARGET: &str = "web-2";
     let target = cluster.json(&["fleet", "show", TARGET])?;
     let mut instances = target["observations"][0]["instances"].as_array().into_iter().flatten();
-    let serving = instances.find(|instance| instance["state"] == "serving").context("no instance serves")?;
+    let serving =
+        instances.find(|instance| instance["state"] == "serving").context("no instance serves")?;
     ask(format!("127.0.0.1:{}", serving["ports"]["http"]).parse()?, HOST, "/break", "")?;
-    let is = |state| move |cluster: &Cluster| Ok(cluster.get("/v1/deployments")?["items"][0]["health"]["state"] == state);
+    let is = |state| {
+        move |cluster: &Cluster| {
+            Ok(cluster.get("/v1/deployments")?["items"][0]["health"]["state"] == state)
+        }
+    };
     cluster.wait_until("production is said to be degraded", is("degraded"))?;
     for arguments in [
         &["status"][..],
@@ -220,7 +265,8 @@ fn break_and_restart(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Prints what runs where, and which release answered the users. `versions` are pages and the rollouts that brought them.
+/// Prints what runs where, and which release answered the users. `versions` are pages and the
+/// rollouts that brought them.
 fn show_placement(cluster: &Cluster, versions: &[(String, Value)], met: &Met) -> Result<()> {
     let mut released = Vec::new();
     for (page, rollout) in versions {
@@ -231,11 +277,20 @@ fn show_placement(cluster: &Cluster, versions: &[(String, Value)], met: &Met) ->
     }
     let fleet = cluster.json(&["fleet", "ls"])?;
     let names = fleet["items"].as_array().into_iter().flatten().map(|target| text(target, "name"));
-    let targets = names.map(|name| cluster.json(&["fleet", "show", name])).collect::<Result<Vec<_>>>()?;
-    let artifacts: BTreeMap<String, String> =
-        released.iter().map(|released| (released.release.clone(), released.artifact.clone())).collect();
-    println!("  What runs where\n\n{}\n", indent(&placement::what_runs_where(&targets, &artifacts).text(), 2));
-    println!("  Which release answered the users\n\n{}\n", indent(&placement::who_answered(&released, met).text(), 2));
+    let targets =
+        names.map(|name| cluster.json(&["fleet", "show", name])).collect::<Result<Vec<_>>>()?;
+    let artifacts: BTreeMap<String, String> = released
+        .iter()
+        .map(|released| (released.release.clone(), released.artifact.clone()))
+        .collect();
+    println!(
+        "  What runs where\n\n{}\n",
+        indent(&placement::what_runs_where(&targets, &artifacts).text(), 2)
+    );
+    println!(
+        "  Which release answered the users\n\n{}\n",
+        indent(&placement::who_answered(&released, met).text(), 2)
+    );
     Ok(())
 }
 
@@ -250,7 +305,12 @@ fn expect(cluster: &mut Cluster, state: &str, before: usize) -> Result<Value> {
         let now = match rollouts.first().filter(|_| rollouts.len() > before) {
             Some(listed) => {
                 let rollout = cluster.get(&format!("/v1/rollouts/{}", text(listed, "id")))?;
-                format!("rollout {}: {}{}", text(&rollout, "id"), text(&rollout, "state"), wave(&rollout))
+                format!(
+                    "rollout {}: {}{}",
+                    text(&rollout, "id"),
+                    text(&rollout, "state"),
+                    wave(&rollout)
+                )
             }
             None if build.is_null() => String::new(),
             None => format!("build {}: {}", text(build, "id"), text(build, "state")),
@@ -259,32 +319,45 @@ fn expect(cluster: &mut Cluster, state: &str, before: usize) -> Result<Value> {
             println!("    {now}");
             last = now;
         }
-        if rollouts.len() <= before && build["ended"] == true && build["state"] != "ready-to-deploy" {
+        if rollouts.len() <= before && build["ended"] == true && build["state"] != "ready-to-deploy"
+        {
             bail!("the build ended as {}", text(build, "state"));
         }
         Ok(rollouts.len() > before && rollouts[0]["ended"] == true)
     })?;
     let rollouts = cluster.get("/v1/rollouts?limit=1")?;
     let rollout = rollouts["items"][0].clone();
-    ensure!(rollout["state"] == state, "the rollout ended as {} and not as {state}:\n{rollout:#}", text(&rollout, "state"));
+    ensure!(
+        rollout["state"] == state,
+        "the rollout ended as {} and not as {state}:\n{rollout:#}",
+        text(&rollout, "state")
+    );
     Ok(rollout)
 }
 
 fn wave(rollout: &Value) -> String {
     let counts = &rollout["counts"];
     let healthy = counts["healthy"].as_u64().unwrap_or_default();
-    let share = rollout["traffic"]["share"].as_f64().map(|share| format!(", {share:.0}% of the traffic"));
-    format!(", {healthy} of {} targets healthy{}", rollout["total"].as_u64().unwrap_or_default(), share.unwrap_or_default())
+    let share =
+        rollout["traffic"]["share"].as_f64().map(|share| format!(", {share:.0}% of the traffic"));
+    format!(
+        ", {healthy} of {} targets healthy{}",
+        rollout["total"].as_u64().unwrap_or_default(),
+        share.unwrap_or_default()
+    )
 }
 
 fn text<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap_or_default()
 }
 
-/// What to say loudly where builds and services are not isolated on this machine: that, why, and what to change.
+/// What to say loudly where builds and services are not isolated on this machine: that, why, and
+/// what to change.
 fn isolation(cluster: &Cluster) -> Vec<String> {
     let log = std::fs::read_to_string(cluster.folder.join("swell-dev.log")).unwrap_or_default();
-    let Some(why) = log.lines().find_map(|line| line.split_once("ARE NOT ISOLATED").map(|(_, why)| why)) else {
+    let Some(why) =
+        log.lines().find_map(|line| line.split_once("ARE NOT ISOLATED").map(|(_, why)| why))
+    else {
         return Vec::new();
     };
     let why = why.split_once("why=").map_or(why, |(_, why)| why).trim_matches('"');
@@ -296,8 +369,13 @@ fn isolation(cluster: &Cluster) -> Vec<String> {
     // The server may have a token or none: what counts here is what `doctor` says of the machine.
     let report = cluster.swell(&["--json", "doctor"]).map(|(_, text)| text).unwrap_or_default();
     let report: Value = serde_json::from_str(&report).unwrap_or_default();
-    let failed = report["machine"].as_array().into_iter().flatten().filter(|check| check["ok"] == false);
-    lines.extend(failed.map(|check| format!("To change that ({}): {}", text(check, "name"), text(check, "hint"))));
+    let failed =
+        report["machine"].as_array().into_iter().flatten().filter(|check| check["ok"] == false);
+    lines.extend(
+        failed.map(|check| {
+            format!("To change that ({}): {}", text(check, "name"), text(check, "hint"))
+        }),
+    );
     lines
 }
 
@@ -306,16 +384,26 @@ fn bytes_served(cluster: &Cluster) -> Result<Vec<String>> {
     let of_server = |server| {
         let (status, metrics) = ask(server, "localhost", "/metrics", &cluster.admin_token())?;
         ensure!(status == 200, "GET /metrics: {status} {metrics}");
-        Ok(metrics.lines().filter(|line| line.starts_with("swell_artifact_bytes_served_total")).collect::<String>())
+        Ok(metrics
+            .lines()
+            .filter(|line| line.starts_with("swell_artifact_bytes_served_total"))
+            .collect::<String>())
     };
     cluster.servers.iter().copied().map(of_server).collect()
 }
 
 fn indent(text: &str, spaces: usize) -> String {
-    text.lines().map(|line| format!("{:spaces$}{line}\n", "")).collect::<String>().trim_end().to_owned()
+    text.lines()
+        .map(|line| format!("{:spaces$}{line}\n", ""))
+        .collect::<String>()
+        .trim_end()
+        .to_owned()
 }
 
 /// Whose demonstration it is, so that two users of one machine do not meet.
 fn nix_uid() -> String {
-    std::env::var("USER").ok().filter(|user| user.chars().all(|c| c.is_ascii_alphanumeric())).unwrap_or_else(|| "user".to_owned())
+    std::env::var("USER")
+        .ok()
+        .filter(|user| user.chars().all(|c| c.is_ascii_alphanumeric()))
+        .unwrap_or_else(|| "user".to_owned())
 }

@@ -1,5 +1,5 @@
-//! The tables at the end of the demonstration: what runs where, and which release answered the users. Reads what `swell --json`
-//! prints; knows nothing of how it came about.
+//! The tables at the end of the demonstration: what runs where, and which release answered the
+//! users. Reads what `swell --json` prints; knows nothing of how it came about.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +21,8 @@ pub struct Released {
     pub page: String,
 }
 
-/// A row an instance, in the order of the targets' names; a target where nothing runs has a row, too. `targets` are what `swell --json fleet
-/// show` prints, `artifacts` are digests by release.
+/// A row an instance, in the order of the targets' names; a target where nothing runs has a row,
+/// too. `targets` are what `swell --json fleet show` prints, `artifacts` are digests by release.
 pub fn what_runs_where(targets: &[Value], artifacts: &BTreeMap<String, String>) -> Table {
     let mut table = Table::new(&[
         ("TARGET", Align::Left),
@@ -44,27 +44,54 @@ pub fn what_runs_where(targets: &[Value], artifacts: &BTreeMap<String, String>) 
         };
         let observations = items(&target["observations"]);
         if observations.is_empty() {
-            table.push([&place[..], &["-", "-", "-", "-", "-"].map(str::to_owned), &[format!("nothing runs{away}")]].concat());
+            table.push(
+                [
+                    &place[..],
+                    &["-", "-", "-", "-", "-"].map(str::to_owned),
+                    &[format!("nothing runs{away}")],
+                ]
+                .concat(),
+            );
         }
         for seen in observations {
             let row = |service: String, release: String, port: String, health: String| {
-                let artifact = artifacts.get(&release).map_or_else(|| "-".to_owned(), |digest| short(digest));
-                [&place[..], &[text(&seen["pipeline"]), service, release, artifact, port, health + &away]].concat()
+                let artifact =
+                    artifacts.get(&release).map_or_else(|| "-".to_owned(), |digest| short(digest));
+                [
+                    &place[..],
+                    &[text(&seen["pipeline"]), service, release, artifact, port, health + &away],
+                ]
+                .concat()
             };
             let progress = text(&seen["progress"]);
             let instances = items(&seen["instances"]);
             if instances.is_empty() {
-                table.push(row("-".to_owned(), text(&seen["release"]), "-".to_owned(), progress.clone()));
+                table.push(row(
+                    "-".to_owned(),
+                    text(&seen["release"]),
+                    "-".to_owned(),
+                    progress.clone(),
+                ));
             }
             for instance in instances {
-                // The target's progress speaks of the assigned release; an instance of another one is on its way out.
-                let serves_assigned = instance["release"] == seen["release"] && instance["state"] == "serving";
-                let health = if serves_assigned { progress.clone() } else { text(&instance["state"]) };
+                // The target's progress speaks of the assigned release; an instance of another one
+                // is on its way out.
+                let serves_assigned =
+                    instance["release"] == seen["release"] && instance["state"] == "serving";
+                let health =
+                    if serves_assigned { progress.clone() } else { text(&instance["state"]) };
                 let restarts = instance["restarts"].as_u64().unwrap_or_default();
-                let health = if restarts > 0 { format!("{health}, restarts {restarts}") } else { health };
-                let ports = instance["ports"].as_object().into_iter().flat_map(|ports| ports.values());
+                let health =
+                    if restarts > 0 { format!("{health}, restarts {restarts}") } else { health };
+                let ports =
+                    instance["ports"].as_object().into_iter().flat_map(|ports| ports.values());
                 let ports: Vec<String> = ports.map(Value::to_string).collect();
-                table.push(row(text(&instance["service"]), text(&instance["release"]), ports.join(" "), health));
+                table.push(row(
+                    text(&instance["service"]),
+                    text(&instance["release"]),
+                    ports.join(" "),
+                    health,
+                ));
             }
         }
     }
@@ -82,10 +109,14 @@ pub fn who_answered(released: &[Released], met: &Met) -> Table {
     ]);
     for released in released {
         let requests = met.pages.get(&released.page).copied().unwrap_or_default().to_string();
-        let (release, rollout, page) = (released.release.clone(), released.rollout.clone(), released.page.clone());
+        let (release, rollout, page) =
+            (released.release.clone(), released.rollout.clone(), released.page.clone());
         table.push(vec![release, short(&released.artifact), rollout, page, requests]);
     }
-    let unknown = met.pages.iter().filter(|(page, _)| !released.iter().any(|released| released.page == **page));
+    let unknown = met
+        .pages
+        .iter()
+        .filter(|(page, _)| !released.iter().any(|released| released.page == **page));
     for (page, requests) in unknown {
         let dash = || "-".to_owned();
         table.push(vec![dash(), dash(), dash(), page.clone(), requests.to_string()]);
@@ -117,15 +148,20 @@ mod tests {
     fn placement_shows_each_instance_with_artifact_port_and_health() {
         let instance = |release: &str, port: u16, state: &str, restarts: u32| json!({ "service": "web", "release": release, "ports": { "http": port }, "state": state, "restarts": restarts });
         let seen = |instances: Vec<serde_json::Value>| json!([{ "pipeline": "hello", "release": "hello@1", "progress": "healthy", "serving": true, "instances": instances }]);
-        let both = vec![instance("hello@1", 31_000, "serving", 0), instance("hello@2", 31_001, "draining", 0)];
+        let both = vec![
+            instance("hello@1", 31_000, "serving", 0),
+            instance("hello@2", 31_001, "draining", 0),
+        ];
         let targets = [
             json!({ "name": "web-1", "zone": "a", "state": "connected", "observations": seen(both) }),
             json!({ "name": "web-2", "zone": "b", "state": "lost",
                 "observations": seen(vec![instance("hello@1", 31_020, "unhealthy", 3)]) }),
             json!({ "name": "web-3", "zone": "a", "state": "connected", "observations": [] }),
         ];
-        let artifacts = [("hello@1", "sha256:0123456789abcdef"), ("hello@2", "sha256:fedcba9876543210")];
-        let artifacts = artifacts.map(|(release, digest)| (release.to_owned(), digest.to_owned())).into();
+        let artifacts =
+            [("hello@1", "sha256:0123456789abcdef"), ("hello@2", "sha256:fedcba9876543210")];
+        let artifacts =
+            artifacts.map(|(release, digest)| (release.to_owned(), digest.to_owned())).into();
         let text = what_runs_where(&targets, &artifacts).text();
         assert_eq!(
             text,
@@ -135,7 +171,10 @@ mod tests {
              web-2   b     hello     web      hello@1  0123456789ab  31020  unhealthy, restarts 3, agent lost\n\
              web-3   a     -         -        -        -                 -  nothing runs\n"
         );
-        assert!(text.lines().all(|line| line.len() <= 98), "a line and its indent are wider than 100 columns:\n{text}");
+        assert!(
+            text.lines().all(|line| line.len() <= 98),
+            "a line and its indent are wider than 100 columns:\n{text}"
+        );
     }
 
     #[test]

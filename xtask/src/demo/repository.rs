@@ -1,4 +1,5 @@
-//! The developer of the demonstration: a git repository with the sample service, changed and pushed as anyone would.
+//! The developer of the demonstration: a git repository with the sample service, changed and pushed
+//! as anyone would.
 
 use std::{
     path::{Path, PathBuf},
@@ -28,7 +29,8 @@ impl Repository {
     /// Writes a file of the working copy.
     pub fn write(&self, file: &str, content: &str) -> Result<()> {
         let path = self.path.join(file);
-        std::fs::write(&path, content).with_context(|| format!("failed to write {}", path.display()))
+        std::fs::write(&path, content)
+            .with_context(|| format!("failed to write {}", path.display()))
     }
 
     /// Commits everything that was written.
@@ -40,12 +42,24 @@ impl Repository {
     /// Pushes to the repository that the cluster hosts.
     pub fn push(&self, cluster: &Cluster) -> Result<()> {
         println!("    $ git push swell main");
-        self.git(&["push", "--quiet", &format!("http://ada:{}@{}/git/hello", cluster.developer_token, cluster.api), "main"])
+        self.git(&[
+            "push",
+            "--quiet",
+            &format!("http://ada:{}@{}/git/hello", cluster.developer_token, cluster.api),
+            "main",
+        ])
     }
 
     fn git(&self, arguments: &[&str]) -> Result<()> {
         let output = Command::new("git")
-            .args(["-c", "user.name=Ada", "-c", "user.email=ada@example.org", "-c", "commit.gpgsign=false"])
+            .args([
+                "-c",
+                "user.name=Ada",
+                "-c",
+                "user.email=ada@example.org",
+                "-c",
+                "commit.gpgsign=false",
+            ])
             .args(arguments)
             .current_dir(&self.path)
             .env("GIT_TERMINAL_PROMPT", "0")

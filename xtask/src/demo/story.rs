@@ -22,7 +22,8 @@ impl Story {
         Ok(played)
     }
 
-    /// Tells it. The bad version `answered` so many users and `failed` so many; each request is a user of its own.
+    /// Tells it. The bad version `answered` so many users and `failed` so many; each request is a
+    /// user of its own.
     pub fn tell(&self, met: &Met, answered: u64, failed: usize) {
         println!("\n  What happened\n");
         for (number, (name, took)) in self.scenes.iter().enumerate() {
@@ -30,7 +31,9 @@ impl Story {
         }
         let (reached, others) = (answered + failed as u64, met.failures.len() - failed);
         println!("\n  {} users asked for a page while versions changed.", met.requests());
-        println!("  The bad version reached {reached} of them and failed {failed}. {others} other requests failed.");
+        println!(
+            "  The bad version reached {reached} of them and failed {failed}. {others} other requests failed."
+        );
         println!();
     }
 }

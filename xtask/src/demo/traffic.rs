@@ -1,4 +1,5 @@
-//! The users of the demonstration: they ask for a page through the gateway, again and again, and remember what did not come.
+//! The users of the demonstration: they ask for a page through the gateway, again and again, and
+//! remember what did not come.
 
 use std::{
     collections::BTreeMap,
@@ -48,7 +49,9 @@ impl Traffic {
                     let mut met = met.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
                     match asked {
                         Ok((200, page)) => *met.pages.entry(version(&page)).or_default() += 1,
-                        Ok((status, page)) => met.failures.push(format!("{status} {}", page.trim())),
+                        Ok((status, page)) => {
+                            met.failures.push(format!("{status} {}", page.trim()))
+                        }
                         Err(error) => met.failures.push(error.to_string()),
                     }
                     drop(met);

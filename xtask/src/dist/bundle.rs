@@ -1,4 +1,5 @@
-//! The bundle, as a folder and as its archive. `sha256sum` and `openssl` can check it where there is no `swell` yet.
+//! The bundle, as a folder and as its archive. `sha256sum` and `openssl` can check it where there
+//! is no `swell` yet.
 
 use std::{
     fs,
@@ -23,9 +24,17 @@ pub struct Bundle {
 impl Bundle {
     /// Writes the archive beside the folder, and returns its path.
     pub fn archive(&self) -> Result<PathBuf> {
-        let (out, name) = self.folder.parent().zip(self.folder.file_name()).context("the bundle's folder has no name")?;
+        let (out, name) = self
+            .folder
+            .parent()
+            .zip(self.folder.file_name())
+            .context("the bundle's folder has no name")?;
         let archive = self.folder.with_added_extension("tar.gz");
-        steps::run(steps::command_in(out, "tar --sort=name --owner=0 --group=0 -czf").arg(&archive).arg(name))?;
+        steps::run(
+            steps::command_in(out, "tar --sort=name --owner=0 --group=0 -czf")
+                .arg(&archive)
+                .arg(name),
+        )?;
         Ok(archive)
     }
 }
@@ -33,14 +42,18 @@ impl Bundle {
 /// Bundles `binary` below `out`.
 pub fn create(binary: &Path, contents: &Contents, key: &Path, out: &Path) -> Result<Bundle> {
     let said = steps::output(Command::new(binary).arg("--version"))?;
-    let version = said.strip_prefix("swell ").with_context(|| format!("{} is not swell", binary.display()))?.to_owned();
+    let version = said
+        .strip_prefix("swell ")
+        .with_context(|| format!("{} is not swell", binary.display()))?
+        .to_owned();
     let name = format!("swell-{version}-{}", std::env::consts::ARCH);
     let folder = out.join(&name);
     steps::empty_folder(&folder)?;
     let inside = |line: &str| steps::command_in(&folder, line);
     steps::run(inside("install -D -m 755").arg(binary).arg("bin/swell"))?;
     steps::run(inside("cp -r -t .").args(SHIPPED.map(|name| steps::root().join(name))))?;
-    let libseccomp = (!loads_libseccomp(binary)?).then(|| steps::output(&mut inside("pkg-config --modversion libseccomp")));
+    let libseccomp = (!loads_libseccomp(binary)?)
+        .then(|| steps::output(&mut inside("pkg-config --modversion libseccomp")));
     let sbom = sbom::create(&version, contents, libseccomp.transpose()?)?;
     fs::write(folder.join("sbom.cdx.json"), format!("{sbom:#}\n"))?;
     fs::write(folder.join(licenses::FILE), licenses::create(&sbom, contents)?)?;

@@ -1,4 +1,5 @@
-//! The Debian package of a bundle. Its scripts are in `xtask/debian`; it enables no unit, since it cannot know a machine's role.
+//! The Debian package of a bundle. Its scripts are in `xtask/debian`; it enables no unit, since it
+//! cannot know a machine's role.
 
 use std::{
     fs,
@@ -11,29 +12,53 @@ use super::bundle::{Bundle, loads_libseccomp, sign};
 use crate::steps;
 
 const ROLES: [&str; 4] = ["server", "runner", "agent", "gateway"];
-const DOCUMENTS: [&str; 7] = ["README.md", super::licenses::FILE, "CHANGELOG.md", "sbom.cdx.json", "config", "docs", "examples"];
+const DOCUMENTS: [&str; 7] = [
+    "README.md",
+    super::licenses::FILE,
+    "CHANGELOG.md",
+    "sbom.cdx.json",
+    "config",
+    "docs",
+    "examples",
+];
 
 /// Writes the package and its signature into `out`, and returns its path.
-pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path, is_uncompressed: bool) -> Result<PathBuf> {
+pub fn create(
+    Bundle { folder, version }: &Bundle,
+    key: &Path,
+    out: &Path,
+    is_uncompressed: bool,
+) -> Result<PathBuf> {
     let root = out.join("unfinished-package");
     steps::empty_folder(&root)?;
     let inside = |line: &str| steps::command_in(&root, line);
-    let install = |from: &str, to: &str| steps::run(inside("install -D -m 644").arg(folder.join(from)).arg(to));
+    let install = |from: &str, to: &str| {
+        steps::run(inside("install -D -m 644").arg(folder.join(from)).arg(to))
+    };
     steps::run(inside("install -D -m 755").arg(folder.join("bin/swell")).arg("usr/bin/swell"))?;
     install("release.pub", "etc/swell/release.pub")?;
     install("LICENSE", "usr/share/doc/swell/copyright")?;
     for role in ROLES {
         install(&format!("config/{role}.toml"), &format!("etc/swell/{role}.toml"))?;
-        install(&format!("config/systemd/swell-{role}.service"), &format!("usr/lib/systemd/system/swell-{role}.service"))?;
+        install(
+            &format!("config/systemd/swell-{role}.service"),
+            &format!("usr/lib/systemd/system/swell-{role}.service"),
+        )?;
     }
     install("config/systemd/swell-gateway.socket", "usr/lib/systemd/system/swell-gateway.socket")?;
-    steps::run(inside("cp -r -t usr/share/doc/swell").args(DOCUMENTS.map(|name| folder.join(name))))?;
+    steps::run(
+        inside("cp -r -t usr/share/doc/swell").args(DOCUMENTS.map(|name| folder.join(name))),
+    )?;
     steps::run(inside("cp -r").arg(steps::root().join("xtask/debian")).arg("DEBIAN"))?;
-    fs::write(root.join("DEBIAN/conffiles"), steps::output(&mut inside(r"find etc -type f -printf /%p\n"))? + "\n")?;
+    fs::write(
+        root.join("DEBIAN/conffiles"),
+        steps::output(&mut inside(r"find etc -type f -printf /%p\n"))? + "\n",
+    )?;
 
     let architecture = steps::output(&mut inside("dpkg --print-architecture"))?;
     let libc = steps::output(&mut inside("getconf GNU_LIBC_VERSION"))?.replace("glibc ", "");
-    let libseccomp = if loads_libseccomp(&folder.join("bin/swell"))? { ", libseccomp2" } else { "" };
+    let libseccomp =
+        if loads_libseccomp(&folder.join("bin/swell"))? { ", libseccomp2" } else { "" };
     // So that 1.0.0-rc.1 comes before 1.0.0.
     let version = version.replace('-', "~");
     let control = format!(
@@ -46,9 +71,13 @@ pub fn create(Bundle { folder, version }: &Bundle, key: &Path, out: &Path, is_un
     let package = out.join(format!("swell_{version}_{architecture}.deb"));
     steps::run(&mut inside("chmod -R u=rwX,go=rX,g-s ."))?;
     // They may hold a join token. The gateway is not root, and must read its own.
-    steps::run(&mut inside("chmod 600 etc/swell/server.toml etc/swell/runner.toml etc/swell/agent.toml"))?;
+    steps::run(&mut inside(
+        "chmod 600 etc/swell/server.toml etc/swell/runner.toml etc/swell/agent.toml",
+    ))?;
     let compression = if is_uncompressed { "-Znone" } else { "-Zgzip -z6" };
-    steps::run(inside(&format!("dpkg-deb --root-owner-group {compression} --build .")).arg(&package))?;
+    steps::run(
+        inside(&format!("dpkg-deb --root-owner-group {compression} --build .")).arg(&package),
+    )?;
     fs::remove_dir_all(&root)?;
     sign(&package, key)?;
     Ok(package)

@@ -1,4 +1,5 @@
-//! The licenses and notices of all that is linked in, collected from its sources. Knows nothing of how cargo is asked.
+//! The licenses and notices of all that is linked in, collected from its sources. Knows nothing of
+//! how cargo is asked.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +21,8 @@ const NAMES: [&str; 6] = ["LICEN", "UNLICEN", "COPYING", "COPYRIGHT", "NOTICE", 
 const CODE: [&str; 10] = ["rs", "c", "h", "py", "sh", "json", "js", "mjs", "ts", "map"];
 
 /// Debian's copy of the terms of libseccomp.
-const LIBSECCOMP: [&str; 2] = ["/usr/share/doc/libseccomp-dev/copyright", "/usr/share/common-licenses/LGPL-2.1"];
+const LIBSECCOMP: [&str; 2] =
+    ["/usr/share/doc/libseccomp-dev/copyright", "/usr/share/common-licenses/LGPL-2.1"];
 
 /// Lists the components of `sbom`, then each text once with the files that have it.
 pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
@@ -30,25 +32,46 @@ pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
             .to_owned();
     let mut texts = BTreeMap::<String, BTreeSet<String>>::new();
     for component in sbom["components"].as_array().into_iter().flatten() {
-        let [name, version, license] = [&component["name"], &component["version"], &component["licenses"][0]["expression"]]
-            .map(|text| text.as_str().unwrap_or(""));
+        let [name, version, license] =
+            [&component["name"], &component["version"], &component["licenses"][0]["expression"]]
+                .map(|text| text.as_str().unwrap_or(""));
         writeln!(all, "{name} {version}: {license}")?;
         let purl = component["purl"].as_str().unwrap_or("");
         let is_this = |package: &&Value| package["name"] == name && package["version"] == version;
         let (folder, files) = if purl.starts_with("pkg:cargo/") {
-            let package = contents.metadata["packages"].as_array().into_iter().flatten().find(is_this);
-            let package = package.with_context(|| format!("cargo metadata lacks {name} {version}"))?;
-            let folder = Path::new(package["manifest_path"].as_str().unwrap_or("")).parent().context("a crate has no folder")?;
+            let package =
+                contents.metadata["packages"].as_array().into_iter().flatten().find(is_this);
+            let package =
+                package.with_context(|| format!("cargo metadata lacks {name} {version}"))?;
+            let folder = Path::new(package["manifest_path"].as_str().unwrap_or(""))
+                .parent()
+                .context("a crate has no folder")?;
             let mut files = files_with_terms(folder)?;
-            files.extend(package["license_file"].as_str().map(|file| folder.join(file)).filter(|file| file.is_file()));
-            package["repository"].as_str().map_or(Ok(()), |address| writeln!(all, "    {address}"))?;
+            files.extend(
+                package["license_file"]
+                    .as_str()
+                    .map(|file| folder.join(file))
+                    .filter(|file| file.is_file()),
+            );
+            package["repository"]
+                .as_str()
+                .map_or(Ok(()), |address| writeln!(all, "    {address}"))?;
             if files.is_empty() {
-                writeln!(all, "    brings no text, so the standard one applies; authors: {}", package["authors"])?;
+                writeln!(
+                    all,
+                    "    brings no text, so the standard one applies; authors: {}",
+                    package["authors"]
+                )?;
             }
             (folder, files)
         } else if purl.starts_with("pkg:npm/") {
-            let path = contents.npm_packages.iter().find(is_this).and_then(|package| package["path"].as_str());
-            let folder = Path::new(path.with_context(|| format!("the npm package {name} has no folder"))?);
+            let path = contents
+                .npm_packages
+                .iter()
+                .find(is_this)
+                .and_then(|package| package["path"].as_str());
+            let folder =
+                Path::new(path.with_context(|| format!("the npm package {name} has no folder"))?);
             let files = files_with_terms(folder)?;
             writeln!(all, "    the npm package of this name, in the dashboard")?;
             if files.is_empty() {
@@ -60,13 +83,23 @@ pub fn create(sbom: &Value, contents: &Contents) -> Result<String> {
             (Path::new("/usr/share"), LIBSECCOMP.map(PathBuf::from).to_vec())
         };
         for file in files {
-            let text = fs::read(&file).with_context(|| format!("failed to read the terms of {name} in {}", file.display()))?;
+            let text = fs::read(&file).with_context(|| {
+                format!("failed to read the terms of {name} in {}", file.display())
+            })?;
             let origin = format!("{name} {version}, {}", file.strip_prefix(folder)?.display());
-            texts.entry(String::from_utf8_lossy(&text).trim().to_owned()).or_default().insert(origin);
+            texts
+                .entry(String::from_utf8_lossy(&text).trim().to_owned())
+                .or_default()
+                .insert(origin);
         }
     }
     for (text, origins) in texts {
-        writeln!(all, "\n{0}\n{1}\n{0}\n\n{text}", "=".repeat(80), Vec::from_iter(origins).join("\n"))?;
+        writeln!(
+            all,
+            "\n{0}\n{1}\n{0}\n\n{text}",
+            "=".repeat(80),
+            Vec::from_iter(origins).join("\n")
+        )?;
     }
     Ok(all)
 }
@@ -78,7 +111,9 @@ fn files_with_terms(folder: &Path) -> Result<Vec<PathBuf>> {
         NAMES.iter().any(|beginning| name.starts_with(beginning))
     };
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).with_context(|| format!("failed to read {}", folder.display()))? {
+    for entry in
+        fs::read_dir(folder).with_context(|| format!("failed to read {}", folder.display()))?
+    {
         let entry = entry?;
         let path = entry.path();
         if entry.file_type()?.is_dir() {

@@ -1,4 +1,5 @@
-//! `cargo xtask dist`: the signed bundle for machines without a network, and a Debian package of the same files. Knows nothing of installing.
+//! `cargo xtask dist`: the signed bundle for machines without a network, and a Debian package of
+//! the same files. Knows nothing of installing.
 //!
 //! - `bundle`, `deb`: the two forms
 //! - `sbom`: the list of what is linked in; `licenses`: its terms
@@ -43,7 +44,8 @@ pub struct Options {
     /// Private key of Ed25519, in PEM.
     pub key: Option<PathBuf>,
     pub out: Option<PathBuf>,
-    /// For a package that is installed once: saves the time to compress and to expand it, and leaves the bundle a folder.
+    /// For a package that is installed once: saves the time to compress and to expand it, and
+    /// leaves the bundle a folder.
     pub is_uncompressed: bool,
     /// Only for the test in a virtual machine, which deletes its package. No flag sets it.
     pub allows_planted_bugs: bool,
@@ -58,7 +60,13 @@ impl Options {
                 ["--binary", path] => options.binary = Some(absolute(path)?),
                 ["--key", path] => options.key = Some(absolute(path)?),
                 ["--out", path] => options.out = Some(absolute(path)?),
-                _ => return Err(Usage(format!("`{}` is none of --binary FILE, --key FILE and --out DIR", pair.join(" "))).into()),
+                _ => {
+                    return Err(Usage(format!(
+                        "`{}` is none of --binary FILE, --key FILE and --out DIR",
+                        pair.join(" ")
+                    ))
+                    .into());
+                }
             }
         }
         Ok(options)
@@ -69,15 +77,23 @@ impl Options {
 pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
     let binary = options.binary.clone().map_or_else(build, Ok)?;
     if !options.allows_planted_bugs && product::has_planted_bugs(&binary)? {
-        let advice = "Run `cargo xtask dist` without --binary, or build without the feature `planted-bugs`";
-        return Err(Usage(format!("{} was built for tests and has planted bugs. {advice}", binary.display())).into());
+        let advice =
+            "Run `cargo xtask dist` without --binary, or build without the feature `planted-bugs`";
+        return Err(Usage(format!(
+            "{} was built for tests and has planted bugs. {advice}",
+            binary.display()
+        ))
+        .into());
     }
     let out = options.out.clone().unwrap_or(steps::target_dir()?.join("dist"));
     let key = options.key.clone().map_or_else(|| trial_key(&steps::target_dir()?), Ok)?;
-    let tree = format!("tree {SELECTION} --edges normal,no-proc-macro --prefix none --color never --format {{p}}|{{l}}|");
+    let tree = format!(
+        "tree {SELECTION} --edges normal,no-proc-macro --prefix none --color never --format {{p}}|{{l}}|"
+    );
     let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let metadata =
-        steps::output(&mut steps::cargo(&format!("metadata --locked --format-version 1 --filter-platform {platform}"))?)?;
+    let metadata = steps::output(&mut steps::cargo(&format!(
+        "metadata --locked --format-version 1 --filter-platform {platform}"
+    ))?)?;
     let contents = Contents {
         crates: steps::output(&mut steps::cargo(&tree)?)?,
         metadata: serde_json::from_str(&metadata)?,
@@ -92,11 +108,15 @@ pub fn run(options: &Options) -> Result<(PathBuf, PathBuf)> {
 
 fn build() -> Result<PathBuf> {
     setup::run(setup::Purpose::Build)?;
-    let libraries = steps::output(Command::new("pkg-config").args(["--variable=libdir", "libseccomp"]))?;
+    let libraries =
+        steps::output(Command::new("pkg-config").args(["--variable=libdir", "libseccomp"]))?;
     let mut cargo = steps::cargo(&format!("build {SELECTION} --profile dist --bin swell"))?;
     steps::run(cargo.env("LIBSECCOMP_LINK_TYPE", "static").env("LIBSECCOMP_LIB_PATH", libraries))?;
     let binary = steps::target_dir()?.join("dist/swell");
-    ensure!(!bundle::loads_libseccomp(&binary)?, "libseccomp was not linked in; install the package with libseccomp.a");
+    ensure!(
+        !bundle::loads_libseccomp(&binary)?,
+        "libseccomp was not linked in; install the package with libseccomp.a"
+    );
     Ok(binary)
 }
 
@@ -105,8 +125,13 @@ fn trial_key(folder: &Path) -> Result<PathBuf> {
     let key = folder.join("trial.key");
     fs::create_dir_all(folder).with_context(|| format!("failed to create {}", folder.display()))?;
     if !key.exists() {
-        steps::run(Command::new("openssl").args(["genpkey", "-algorithm", "ed25519", "-out"]).arg(&key))?;
+        steps::run(
+            Command::new("openssl").args(["genpkey", "-algorithm", "ed25519", "-out"]).arg(&key),
+        )?;
     }
-    println!("   signing with {}, which is for trials; name the key of your releases with --key", key.display());
+    println!(
+        "   signing with {}, which is for trials; name the key of your releases with --key",
+        key.display()
+    );
     Ok(key)
 }

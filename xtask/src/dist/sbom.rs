@@ -11,8 +11,11 @@ use super::Contents;
 pub fn create(version: &str, contents: &Contents, libseccomp: Option<String>) -> Result<Value> {
     let mut components = BTreeMap::new();
     let mut add = |kind: &str, name: &str, version: &str, license: &str| {
-        let purl = format!("pkg:{kind}/{}@{}", name.replace('@', "%40"), version.replace('+', "%2B"));
-        let licenses = Vec::from_iter((!license.is_empty()).then(|| json!({ "expression": license.replace('/', " OR ") })));
+        let purl =
+            format!("pkg:{kind}/{}@{}", name.replace('@', "%40"), version.replace('+', "%2B"));
+        let licenses = Vec::from_iter(
+            (!license.is_empty()).then(|| json!({ "expression": license.replace('/', " OR ") })),
+        );
         components.insert(
             purl.clone(),
             json!({ "type": "library", "name": name, "version": version, "purl": purl, "licenses": licenses }),
@@ -21,14 +24,19 @@ pub fn create(version: &str, contents: &Contents, libseccomp: Option<String>) ->
     for line in contents.crates.lines() {
         let mut fields = line.split('|');
         let parsed = fields.next().and_then(|package| package.split_once(" v")).zip(fields.next());
-        let ((name, version), license) = parsed.with_context(|| format!("`{line}` of cargo tree names no crate"))?;
+        let ((name, version), license) =
+            parsed.with_context(|| format!("`{line}` of cargo tree names no crate"))?;
         // A path follows the version of our own crates.
         if !version.contains(" (/") {
             add("cargo", name, version.split(' ').next().unwrap_or(version), license);
         }
     }
     for package in &contents.npm_packages {
-        let text = |field: &str| package[field].as_str().with_context(|| format!("the npm package {package} has no {field}"));
+        let text = |field: &str| {
+            package[field]
+                .as_str()
+                .with_context(|| format!("the npm package {package} has no {field}"))
+        };
         add("npm", text("name")?, text("version")?, text("license")?);
     }
     if let Some(version) = libseccomp {

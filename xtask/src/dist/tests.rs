@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 use super::{Contents, Options, bundle, deb, run, trial_key};
 use crate::{product, steps};
 
-const CRATES: &str =
-    "groundswell v0.1.0 (/src)|Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0| (*)";
+const CRATES: &str = "groundswell v0.1.0 (/src)|Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0|\nzstd-sys v2.0.1+zstd.1|MIT/Apache-2.0| (*)";
 
 struct Folder(PathBuf);
 
@@ -20,15 +19,25 @@ impl Drop for Folder {
 
 #[test]
 fn program_with_planted_bugs_is_refused() {
-    let folder = Folder(std::env::temp_dir().join(format!("xtask-dist-planted-{}", std::process::id())));
+    let folder =
+        Folder(std::env::temp_dir().join(format!("xtask-dist-planted-{}", std::process::id())));
     steps::empty_folder(&folder.0).unwrap();
     let (program, out) = (folder.0.join("swell"), folder.0.join("out"));
-    assert!(product::has_planted_bugs(&program).is_err(), "a program that cannot be read must not pass");
+    assert!(
+        product::has_planted_bugs(&program).is_err(),
+        "a program that cannot be read must not pass"
+    );
     fs::write(&program, b"\x7fELF\0\xff").unwrap();
     assert!(!product::has_planted_bugs(&program).unwrap());
 
-    fs::write(&program, [&b"\x7fELF\0\xff"[..], product::PLANTED_BUGS_MARKER.as_bytes(), &b"\xc0\0"[..]].concat()).unwrap();
-    let options = Options::parse(&["--binary", program.to_str().unwrap(), "--out", out.to_str().unwrap()]).unwrap();
+    fs::write(
+        &program,
+        [&b"\x7fELF\0\xff"[..], product::PLANTED_BUGS_MARKER.as_bytes(), &b"\xc0\0"[..]].concat(),
+    )
+    .unwrap();
+    let options =
+        Options::parse(&["--binary", program.to_str().unwrap(), "--out", out.to_str().unwrap()])
+            .unwrap();
     let error = run(&options).unwrap_err().to_string();
     assert!(error.contains("has planted bugs"), "{error}");
     assert!(!out.exists());
@@ -38,7 +47,8 @@ fn program_with_planted_bugs_is_refused() {
 fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
     let folder = Folder(std::env::temp_dir().join(format!("xtask-dist-{}", std::process::id())));
     let (key, out) = (trial_key(&folder.0).unwrap(), folder.0.join("out"));
-    let sh = |script: &str| steps::output(steps::command_in(&folder.0, "sh -ec").arg(script)).unwrap();
+    let sh =
+        |script: &str| steps::output(steps::command_in(&folder.0, "sh -ec").arg(script)).unwrap();
     sh(r"printf '#!/bin/sh\necho swell 1.2.0-rc.1\n' > program; chmod +x program");
     sh(
         "mkdir -p crate/zstd; cd crate; echo own terms | tee LICENSE > COPYING; echo terms of C > zstd/LICENSE; echo 'fn x' > license.rs",
@@ -46,7 +56,11 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
     let zstd = json!({ "name": "zstd-sys", "version": "2.0.1+zstd.1", "manifest_path": folder.0.join("crate/Cargo.toml") });
     sh("mkdir font; echo terms of the font > font/LICENSE; echo 'icon x' > font/copyright.js");
     let font = json!({ "name": "@fonts/inter", "version": "6.0.1", "license": "OFL-1.1", "path": folder.0.join("font") });
-    let contents = Contents { crates: CRATES.to_owned(), metadata: json!({ "packages": [zstd] }), npm_packages: vec![font] };
+    let contents = Contents {
+        crates: CRATES.to_owned(),
+        metadata: json!({ "packages": [zstd] }),
+        npm_packages: vec![font],
+    };
     let bundle = bundle::create(&folder.0.join("program"), &contents, &key, &out).unwrap();
     bundle.archive().unwrap();
     deb::create(&bundle, &key, &out, false).unwrap();
@@ -63,10 +77,25 @@ fn bundle_is_signed_as_a_whole_and_the_package_has_its_files() {
     assert_eq!(sh("ls root/usr/lib/systemd/system | wc -l; wc -l < root/DEBIAN/conffiles"), "5\n5");
     assert_eq!(sh("cd root/etc/swell; find . -name '*.toml' -perm /077"), "./gateway.toml");
     let licenses = sh("cat root/usr/share/doc/swell/THIRD-PARTY-LICENSES");
-    let texts = ["own terms", "terms of C", "Version 2.1, February 1999", "terms of the font", "fn x", "icon x", "xtask-dist"];
-    assert_eq!(texts.map(|text| licenses.matches(text).count()), [1, 1, 1, 1, 0, 0, 0], "{licenses}");
-    let sbom: Value = serde_json::from_str(&sh("cat root/usr/share/doc/swell/sbom.cdx.json")).unwrap();
-    let [zstd, libseccomp, font] = &sbom["components"].as_array().unwrap()[..] else { panic!("{sbom}") };
+    let texts = [
+        "own terms",
+        "terms of C",
+        "Version 2.1, February 1999",
+        "terms of the font",
+        "fn x",
+        "icon x",
+        "xtask-dist",
+    ];
+    assert_eq!(
+        texts.map(|text| licenses.matches(text).count()),
+        [1, 1, 1, 1, 0, 0, 0],
+        "{licenses}"
+    );
+    let sbom: Value =
+        serde_json::from_str(&sh("cat root/usr/share/doc/swell/sbom.cdx.json")).unwrap();
+    let [zstd, libseccomp, font] = &sbom["components"].as_array().unwrap()[..] else {
+        panic!("{sbom}")
+    };
     assert_eq!(zstd["purl"], "pkg:cargo/zstd-sys@2.0.1%2Bzstd.1");
     assert_eq!(zstd["licenses"][0]["expression"], "MIT OR Apache-2.0");
     assert_eq!(libseccomp["name"], "libseccomp");

@@ -1,4 +1,5 @@
-//! One run of the emulated machine, from power on to power off. Knows of the checks only the line that they print when all have passed.
+//! One run of the emulated machine, from power on to power off. Knows of the checks only the line
+//! that they print when all have passed.
 
 use std::{
     fs,
@@ -23,16 +24,18 @@ const SILENCE_MAX: Duration = Duration::from_secs(30 * 60);
 
 const CONSOLE_LINES_SHOWN: usize = 40;
 
-/// With `-icount` the guest's clock counts a nanosecond for each instruction, and real time only while it idles. So slow
-/// emulation on a busy host does not count against the time-outs of the product and of systemd. Without `rdrand` the guest would
-/// spin for entropy. `snapshot` keeps what it writes in a file without a name.
+/// With `-icount` the guest's clock counts a nanosecond for each instruction, and real time only
+/// while it idles. So slow emulation on a busy host does not count against the time-outs of the
+/// product and of systemd. Without `rdrand` the guest would spin for entropy. `snapshot` keeps what
+/// it writes in a file without a name.
 const QEMU: &str = "qemu-system-x86_64 -accel tcg -icount shift=0 -cpu qemu64,+rdrand -m 2048 -nodefaults -nic none -display none
     -drive if=none,id=root,format=raw,snapshot=on,file=root.ext4
     -drive if=none,id=checks,format=raw,snapshot=on,file=checks.ext4
     -device nvme,serial=disks -device nvme-ns,drive=root,nsid=1 -device nvme-ns,drive=checks,nsid=2
     -serial file:console.log -serial stdio";
 
-/// The second line is for speed. With `norandmaps` a program has the same addresses at each start, so that qemu translates it once.
+/// The second line is for speed. With `norandmaps` a program has the same addresses at each start,
+/// so that qemu translates it once.
 const KERNEL_ARGUMENTS: &str = "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet systemd.show_status=error nvme_core.io_timeout=900 \
                                 norandmaps mitigations=off init_on_alloc=0 audit=0 cryptomgr.notests no_timer_check";
 
@@ -46,12 +49,18 @@ impl Drop for Emulator {
     }
 }
 
-/// Boots `image` with the disk `checks.ext4` of `folder`, and prints what the checks print. Fails unless they all pass.
+/// Boots `image` with the disk `checks.ext4` of `folder`, and prints what the checks print. Fails
+/// unless they all pass.
 pub fn run(image: &Image, folder: &Path) -> Result<()> {
     let mut emulator = Emulator(command(image, folder)?.spawn().context("failed to start qemu")?);
     let output = emulator.0.stdout.take().context("qemu has no output")?;
     let (sender, lines) = mpsc::sync_channel(64);
-    thread::spawn(move || BufReader::new(output).split(b'\n').map_while(Result::ok).try_for_each(|line| sender.send(line)));
+    thread::spawn(move || {
+        BufReader::new(output)
+            .split(b'\n')
+            .map_while(Result::ok)
+            .try_for_each(|line| sender.send(line))
+    });
     let start = Instant::now();
     let why = loop {
         match lines.recv_timeout(SILENCE_MAX) {
@@ -62,20 +71,28 @@ pub fn run(image: &Image, folder: &Path) -> Result<()> {
                     return Ok(());
                 }
             }
-            Err(RecvTimeoutError::Timeout) => break format!("printed nothing for {} minutes", SILENCE_MAX.as_secs() / 60),
-            Err(RecvTimeoutError::Disconnected) => break "ended before all checks had passed".to_owned(),
+            Err(RecvTimeoutError::Timeout) => {
+                break format!("printed nothing for {} minutes", SILENCE_MAX.as_secs() / 60);
+            }
+            Err(RecvTimeoutError::Disconnected) => {
+                break "ended before all checks had passed".to_owned();
+            }
         }
     };
     let console = fs::read(folder.join("console.log")).unwrap_or_default();
     let console = String::from_utf8_lossy(&console);
     let console: Vec<&str> = console.lines().collect();
-    println!("\nthe end of the guest's console:\n{}", console[console.len().saturating_sub(CONSOLE_LINES_SHOWN)..].join("\n"));
+    println!(
+        "\nthe end of the guest's console:\n{}",
+        console[console.len().saturating_sub(CONSOLE_LINES_SHOWN)..].join("\n")
+    );
     bail!("the guest {why}; look for FAILED above")
 }
 
 fn command(image: &Image, folder: &Path) -> Result<Command> {
     // A link, since qemu's options cannot hold every path.
-    std::os::unix::fs::symlink(&image.disk, folder.join("root.ext4")).context("failed to link the root disk")?;
+    std::os::unix::fs::symlink(&image.disk, folder.join("root.ext4"))
+        .context("failed to link the root disk")?;
     // setpriv ends qemu also where this process is killed.
     let mut qemu = steps::command_in(folder, &format!("setpriv --pdeathsig KILL {QEMU}"));
     qemu.arg("-kernel").arg(&image.kernel).args(["-append", KERNEL_ARGUMENTS]);

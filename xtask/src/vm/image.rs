@@ -1,4 +1,5 @@
-//! The guest's kernel and root disk: Debian 12 from this machine's apt sources, kept in the target folder. Knows nothing of swell.
+//! The guest's kernel and root disk: Debian 12 from this machine's apt sources, kept in the target
+//! folder. Knows nothing of swell.
 
 use std::{
     collections::BTreeSet,
@@ -15,12 +16,13 @@ use crate::steps;
 /// Debian 12, as apt names it.
 pub const SUITE: &str = "bookworm";
 
-/// Beside what apt itself needs. The kernel's package demands a maker of initial RAM disks, though it boots from NVMe without one.
-const PACKAGES: &str =
-    "systemd,systemd-sysv,linux-image-cloud-amd64,tiny-initramfs,mount,e2fsprogs,git,libseccomp2,procps,busybox";
+/// Beside what apt itself needs. The kernel's package demands a maker of initial RAM disks, though
+/// it boots from NVMe without one.
+const PACKAGES: &str = "systemd,systemd-sysv,linux-image-cloud-amd64,tiny-initramfs,mount,e2fsprogs,git,libseccomp2,procps,busybox";
 
 /// Settings of this machine's apt without which its sources may not answer.
-const APT_SETTINGS: &str = "Acquire::http Acquire::https Acquire::Check-Valid-Until Acquire::Check-Date";
+const APT_SETTINGS: &str =
+    "Acquire::http Acquire::https Acquire::Check-Valid-Until Acquire::Check-Date";
 
 /// Files that a guest starts from, and never changes.
 pub struct Image {
@@ -34,12 +36,14 @@ impl Image {
     }
 }
 
-/// Returns the image in `cache` that was made of the same sources, packages and scripts, or makes it in `scratch` and moves it there.
+/// Returns the image in `cache` that was made of the same sources, packages and scripts, or makes
+/// it in `scratch` and moves it there.
 pub fn find_or_create(cache: &Path, scratch: &Path) -> Result<Image> {
     let sources = sources()?;
     let script = steps::root().join("xtask/vm/image.sh");
     let mut key = DefaultHasher::new();
-    let script_text = fs::read(&script).with_context(|| format!("failed to read {}", script.display()))?;
+    let script_text =
+        fs::read(&script).with_context(|| format!("failed to read {}", script.display()))?;
     (&sources, script_text, include_str!("image.rs")).hash(&mut key);
     let folder = cache.join(format!("image-{:016x}", key.finish()));
     if folder.exists() {
@@ -48,7 +52,8 @@ pub fn find_or_create(cache: &Path, scratch: &Path) -> Result<Image> {
         let unfinished = scratch.join("image");
         create(&sources, &script, &unfinished)?;
         // Another checkout with the same target folder may have been quicker.
-        let moved = fs::rename(&unfinished, &folder).or_else(|error| if folder.exists() { Ok(()) } else { Err(error) });
+        let moved = fs::rename(&unfinished, &folder)
+            .or_else(|error| if folder.exists() { Ok(()) } else { Err(error) });
         moved.with_context(|| format!("failed to create {}", folder.display()))?;
     }
     Ok(Image::at(&folder))
@@ -57,11 +62,17 @@ pub fn find_or_create(cache: &Path, scratch: &Path) -> Result<Image> {
 fn create(sources: &BTreeSet<String>, script: &Path, folder: &Path) -> Result<()> {
     steps::empty_folder(folder)?;
     let inside = |line: &str| steps::command_in(folder, line);
-    fs::write(folder.join("apt.conf"), steps::output(&mut inside(&format!("apt-config dump {APT_SETTINGS}")))? + "\n")?;
+    fs::write(
+        folder.join("apt.conf"),
+        steps::output(&mut inside(&format!("apt-config dump {APT_SETTINGS}")))? + "\n",
+    )?;
     // In a mount namespace, so that its mounts end with it however it ends.
-    let mut mmdebstrap =
-        inside("unshare --mount mmdebstrap --mode=root --variant=apt --aptopt=apt.conf --dpkgopt=force-unsafe-io");
-    steps::run(mmdebstrap.args(["--include", PACKAGES, SUITE, "root"]).args(sources).env("INITRD", "No"))?;
+    let mut mmdebstrap = inside(
+        "unshare --mount mmdebstrap --mode=root --variant=apt --aptopt=apt.conf --dpkgopt=force-unsafe-io",
+    );
+    steps::run(
+        mmdebstrap.args(["--include", PACKAGES, SUITE, "root"]).args(sources).env("INITRD", "No"),
+    )?;
     steps::run(inside("sh").arg(script).arg("root"))?;
     let image = Image::at(folder);
     steps::run(inside("cp --dereference root/vmlinuz").arg(&image.kernel))?;
@@ -80,19 +91,31 @@ pub fn create_disk(folder: &Path, disk: &Path) -> Result<()> {
 fn sources() -> Result<BTreeSet<String>> {
     let listed = || {
         let mut apt = Command::new("apt-get");
-        apt.args(["indextargets", "--format", "deb $(REPO_URI) $(RELEASE) main", "Origin: Debian", "Component: main"]);
+        apt.args([
+            "indextargets",
+            "--format",
+            "deb $(REPO_URI) $(RELEASE) main",
+            "Origin: Debian",
+            "Component: main",
+        ]);
         steps::output(&mut apt).map(|lines| of_suite(&lines))
     };
     // apt knows the origin of a source only once it has its lists.
     if listed()?.is_empty() {
         steps::run(Command::new("apt-get").args(["-q", "update"]))?;
     }
-    Some(listed()?).filter(|sources| !sources.is_empty()).with_context(|| format!("apt has no source of Debian {SUITE}; add one"))
+    Some(listed()?)
+        .filter(|sources| !sources.is_empty())
+        .with_context(|| format!("apt has no source of Debian {SUITE}; add one"))
 }
 
 fn of_suite(lines: &str) -> BTreeSet<String> {
     let endings = ["", "-updates", "-security"].map(|part| format!(" {SUITE}{part} main"));
-    lines.lines().filter(|line| endings.iter().any(|ending| line.ends_with(ending))).map(str::to_owned).collect()
+    lines
+        .lines()
+        .filter(|line| endings.iter().any(|ending| line.ends_with(ending)))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[cfg(test)]
@@ -100,7 +123,12 @@ mod tests {
     #[test]
     fn sources_are_those_of_debian_12_once_each_without_backports() {
         let line = |suite: &str| format!("deb http://mirror.example/ {suite} main");
-        let listed = ["bookworm", "bookworm", "bookworm-backports", "bookworm-security", "trixie"].map(line).join("\n");
-        assert_eq!(Vec::from_iter(super::of_suite(&listed)), ["bookworm", "bookworm-security"].map(line));
+        let listed = ["bookworm", "bookworm", "bookworm-backports", "bookworm-security", "trixie"]
+            .map(line)
+            .join("\n");
+        assert_eq!(
+            Vec::from_iter(super::of_suite(&listed)),
+            ["bookworm", "bookworm-security"].map(line)
+        );
     }
 }

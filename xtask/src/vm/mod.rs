@@ -1,5 +1,5 @@
-//! `cargo xtask vm`: the Debian package on an emulated Debian 12 with systemd and pure cgroup v2. Knows what the guest is given, not what
-//! it checks: that is `xtask/vm/check.sh`.
+//! `cargo xtask vm`: the Debian package on an emulated Debian 12 with systemd and pure cgroup v2.
+//! Knows what the guest is given, not what it checks: that is `xtask/vm/check.sh`.
 //!
 //! - `image`: the system that the guest starts from
 //! - `guest`: the emulator
@@ -37,8 +37,14 @@ impl Options {
             match arguments {
                 [] => return Ok(options),
                 ["--short", rest @ ..] => (options.is_short, arguments) = (true, rest),
-                ["--binary", path, rest @ ..] => (options.binary, arguments) = (Some(absolute(path)?), rest),
-                [other, ..] => return Err(Usage(format!("`{other}` is neither --binary FILE nor --short")).into()),
+                ["--binary", path, rest @ ..] => {
+                    (options.binary, arguments) = (Some(absolute(path)?), rest)
+                }
+                [other, ..] => {
+                    return Err(
+                        Usage(format!("`{other}` is neither --binary FILE nor --short")).into()
+                    );
+                }
             }
         }
     }
@@ -68,7 +74,8 @@ impl Drop for Scratch {
     }
 }
 
-/// The short form with the debug build, as a step of the full tier. Outside CI, a machine that cannot run it says so and goes on.
+/// The short form with the debug build, as a step of the full tier. Outside CI, a machine that
+/// cannot run it says so and goes on.
 pub fn run_as_test() -> Result<()> {
     let Some(lack) = lack() else { return check(&product::program()?, true) };
     ensure!(env::var_os("CI").is_none(), "{lack}, and in CI nothing is skipped");
@@ -87,8 +94,12 @@ pub fn run(options: &Options) -> Result<()> {
 
 fn lack() -> Option<&'static str> {
     let system = fs::read_to_string("/etc/os-release").unwrap_or_default();
-    if env::consts::ARCH != "x86_64" || !system.contains(&format!("VERSION_CODENAME={}", image::SUITE)) {
-        return Some("the guest needs a host with Debian 12 on x86-64, for its apt sources and a package that fits");
+    if env::consts::ARCH != "x86_64"
+        || !system.contains(&format!("VERSION_CODENAME={}", image::SUITE))
+    {
+        return Some(
+            "the guest needs a host with Debian 12 on x86-64, for its apt sources and a package that fits",
+        );
     }
     (!setup::is_root()).then_some("making the guest's disks needs root")
 }
@@ -98,7 +109,9 @@ fn check(binary: &Path, is_short: bool) -> Result<()> {
     let scratch = Scratch::create(&cache)?;
     let mut steps = Steps::default();
     let mut image = None;
-    steps.step("guest's image", || image::find_or_create(&cache, &scratch.0).map(|found| image = Some(found)))?;
+    steps.step("guest's image", || {
+        image::find_or_create(&cache, &scratch.0).map(|found| image = Some(found))
+    })?;
     steps.step("package", || create_checks_disk(binary, is_short, &scratch.0))?;
     let image = image.context("there is no image")?;
     steps.step("guest", || guest::run(&image, &scratch.0))?;
@@ -107,17 +120,22 @@ fn check(binary: &Path, is_short: bool) -> Result<()> {
     Ok(())
 }
 
-/// Runs `xtask/vm/fresh.sh`, in which the example hook boots `image` for one build. The stripped program is in `folder` by now.
+/// Runs `xtask/vm/fresh.sh`, in which the example hook boots `image` for one build. The stripped
+/// program is in `folder` by now.
 fn check_fresh_machine(image: &image::Image, folder: &Path) -> Result<()> {
     let own = folder.join("fresh");
     steps::empty_folder(&own)?;
-    let mut script = steps::command_in(&own, "setpriv --pdeathsig KILL unshare --net --pid --fork --kill-child --mount-proc sh");
+    let mut script = steps::command_in(
+        &own,
+        "setpriv --pdeathsig KILL unshare --net --pid --fork --kill-child --mount-proc sh",
+    );
     script.arg(steps::root().join("xtask/vm/fresh.sh")).arg(folder.join("swell"));
     script.arg(image.disk.parent().context("the image has no folder")?);
     steps::run(script.arg(steps::root().join("examples/qemu-runner/hook.sh")))
 }
 
-/// Writes `checks.ext4` into `folder`: the guest's scripts, `swell.deb`, and for the long form `next.deb`.
+/// Writes `checks.ext4` into `folder`: the guest's scripts, `swell.deb`, and for the long form
+/// `next.deb`.
 fn create_checks_disk(binary: &Path, is_short: bool, folder: &Path) -> Result<()> {
     let inside = |line: &str| steps::command_in(folder, line);
     steps::run(inside("cp -r").arg(steps::root().join("xtask/vm")).arg("checks"))?;
@@ -136,7 +154,10 @@ fn create_checks_disk(binary: &Path, is_short: bool, folder: &Path) -> Result<()
         // The next build, without compiling: a higher version, and a program with other bytes.
         steps::run(&mut inside("dpkg-deb --raw-extract checks/swell.deb next"))?;
         steps::run(&mut inside("sed -i /^Version:/s/$/+next/ next/DEBIAN/control"))?;
-        fs::File::options().append(true).open(folder.join("next/usr/bin/swell"))?.write_all(b"next")?;
+        fs::File::options()
+            .append(true)
+            .open(folder.join("next/usr/bin/swell"))?
+            .write_all(b"next")?;
         steps::run(&mut inside("dpkg-deb -Znone --build next checks/next.deb"))?;
     }
     image::create_disk(&folder.join("checks"), &folder.join("checks.ext4"))

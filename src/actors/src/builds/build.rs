@@ -1,4 +1,5 @@
-//! One build: gives its attempt up when the runner does not take it, has lost it, or is silent for longer than the grace.
+//! One build: gives its attempt up when the runner does not take it, has lost it, or is silent for
+//! longer than the grace.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use swell_model::{
     units::Millis,
 };
 
-/// How often a build at work is reconciled when nothing changes: its runner may be silent. Of a runner that is not, nothing new is known
-/// before its next heartbeat.
+/// How often a build at work is reconciled when nothing changes: its runner may be silent. Of a
+/// runner that is not, nothing new is known before its next heartbeat.
 const TICK: Duration = HEARTBEAT_EVERY;
 
 /// Reconciles one build.
@@ -43,11 +44,14 @@ impl Reconciler for BuildReconciler {
     }
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
-        let Some(build) = context.node.view().get::<Build>(&key(self.id.0))? else { return Ok(Requeue::Done) };
+        let Some(build) = context.node.view().get::<Build>(&key(self.id.0))? else {
+            return Ok(Requeue::Done);
+        };
         if build.state.is_end() {
             return Ok(Requeue::Done);
         }
-        // Without an attempt it is the scheduler's; an assignment is an event that wakes this actor.
+        // Without an attempt it is the scheduler's; an assignment is an event that wakes this
+        // actor.
         let Some(attempt) = build.live_attempt() else { return Ok(Requeue::OnChange) };
         let now = awake_clock::now();
         let since = match self.watched {
@@ -57,9 +61,16 @@ impl Reconciler for BuildReconciler {
         self.watched = Some((attempt.number, since));
         let heartbeat = context.runners.last_heartbeat(&attempt.runner, (self.id, attempt.number));
         let watched = Millis(now.saturating_sub(since).as_millis() as u64);
-        let Some(reason) = lost(attempt, heartbeat, watched) else { return Ok(Requeue::After(TICK)) };
+        let Some(reason) = lost(attempt, heartbeat, watched) else {
+            return Ok(Requeue::After(TICK));
+        };
         let end = AttemptEnd::Lost(reason);
-        context.propose(Self::NAME, BuildAction::EndAttempt { build: self.id, attempt: attempt.number, end, log: None }).await?;
+        context
+            .propose(
+                Self::NAME,
+                BuildAction::EndAttempt { build: self.id, attempt: attempt.number, end, log: None },
+            )
+            .await?;
         Ok(Requeue::After(Duration::ZERO))
     }
 }

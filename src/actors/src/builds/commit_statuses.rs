@@ -1,4 +1,5 @@
-//! Sends the pending commit statuses of one pipeline, each at least once. Knows nothing of the forges' dialects.
+//! Sends the pending commit statuses of one pipeline, each at least once. Knows nothing of the
+//! forges' dialects.
 
 use std::time::{Duration, Instant};
 
@@ -21,10 +22,12 @@ const READ_AT_ONCE: usize = 100;
 const RETRY_DELAY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// Sends one status at a time, so that an old one never overtakes a newer one, and a leader that has ended sends no more.
+/// Sends one status at a time, so that an old one never overtakes a newer one, and a leader that
+/// has ended sends no more.
 pub(crate) struct StatusReconciler {
     name: PipelineName,
-    /// The status that was tried last. They take turns, so that one that always fails does not hold up the others.
+    /// The status that was tried last. They take turns, so that one that always fails does not hold
+    /// up the others.
     after: Option<Key>,
     retry_at: Instant,
     retry_delay: Duration,
@@ -41,15 +44,23 @@ impl Reconciler for StatusReconciler {
 
     async fn reconcile(&mut self, context: &LeaderContext) -> Result<Requeue, ReconcileError> {
         let by_name = key(self.name.as_str());
-        let Some(trigger) = context.node.view().get::<Trigger>(&by_name)? else { return Ok(Requeue::Done) };
-        let Some((forge, repository)) = destination(&context.node.view(), &self.name)? else { return Ok(Requeue::OnChange) };
+        let Some(trigger) = context.node.view().get::<Trigger>(&by_name)? else {
+            return Ok(Requeue::Done);
+        };
+        let Some((forge, repository)) = destination(&context.node.view(), &self.name)? else {
+            return Ok(Requeue::OnChange);
+        };
         if let Some(left) = self.retry_at.checked_duration_since(Instant::now()) {
             return Ok(Requeue::After(left));
         }
         let scan = Scan { after: self.after.take(), ..Scan::prefix(by_name) };
         let mut done: Vec<PendingStatus> = context.node.view().scan(&scan, READ_AT_ONCE)?;
         let Some(status) = done.first().cloned() else {
-            return Ok(if scan.after.is_some() { Requeue::After(Duration::ZERO) } else { Requeue::OnChange });
+            return Ok(if scan.after.is_some() {
+                Requeue::After(Duration::ZERO)
+            } else {
+                Requeue::OnChange
+            });
         };
         self.after = Some(status.key());
         let failure = context.remotes.send(&forge, &repository, &status).await.err();
@@ -66,7 +77,12 @@ impl Reconciler for StatusReconciler {
             tracing::warn!(build = %status.build, error, "failed to send a commit status");
         }
         if !done.is_empty() || failure != trigger.status_failure {
-            context.propose(Self::NAME, TriggerAction::RecordStatuses { pipeline: self.name.clone(), done, failure }).await?;
+            context
+                .propose(
+                    Self::NAME,
+                    TriggerAction::RecordStatuses { pipeline: self.name.clone(), done, failure },
+                )
+                .await?;
         }
         Ok(Requeue::After(Duration::ZERO))
     }

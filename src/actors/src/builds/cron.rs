@@ -1,4 +1,5 @@
-//! Requests the scheduled builds of one pipeline. The rules see to it that each time starts one at most, whichever leaders ask.
+//! Requests the scheduled builds of one pipeline. The rules see to it that each time starts one at
+//! most, whichever leaders ask.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use swell_model::{
 use swell_repositories::FoundCommit;
 use swell_system::cron::next_time;
 
-/// The first and the longest pause before a build that is due is requested again. Between them it is as long as the build is late.
+/// The first and the longest pause before a build that is due is requested again. Between them it
+/// is as long as the build is late.
 const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// Reconciles the cron expression of one pipeline.
@@ -47,7 +49,11 @@ impl Reconciler for CronReconciler {
             }
             Served::No { why, late } => {
                 tracing::warn!(pipeline = %self.0, error = why, "failed to request a scheduled build, trying again");
-                context.task_failures.count(Self::NAME, subject, format!("failed to request a scheduled build: {why}"));
+                context.task_failures.count(
+                    Self::NAME,
+                    subject,
+                    format!("failed to request a scheduled build: {why}"),
+                );
                 Ok(Requeue::After(late.clamp(RETRY_AFTER.0, RETRY_AFTER.1)))
             }
         }
@@ -69,17 +75,30 @@ impl CronReconciler {
             return Ok(Served::Yes(Requeue::After(Duration::from_millis(due - now))));
         }
         let late = Duration::from_millis(now - due);
-        let FoundCommit { commit, git_ref } = match context.commits.resolve(&pipeline, cron.git_ref.clone()).await {
-            Ok(found) => found,
-            Err(error) => return Ok(Served::No { why: error.to_string(), late }),
+        let FoundCommit { commit, git_ref } =
+            match context.commits.resolve(&pipeline, cron.git_ref.clone()).await {
+                Ok(found) => found,
+                Err(error) => return Ok(Served::No { why: error.to_string(), late }),
+            };
+        let (cause, resources) = (
+            Cause::Schedule(Some(Timestamp(due))),
+            expected_resources(&context.node.view(), &self.0)?,
+        );
+        let request = BuildAction::Request {
+            pipeline: self.0.clone(),
+            commit,
+            git_ref,
+            cause,
+            again: true,
+            resources,
         };
-        let (cause, resources) = (Cause::Schedule(Some(Timestamp(due))), expected_resources(&context.node.view(), &self.0)?);
-        let request = BuildAction::Request { pipeline: self.0.clone(), commit, git_ref, cause, again: true, resources };
         let _permit = context.build_requests.acquire().await;
         match context.propose(Self::NAME, request).await {
             Ok(_) => Ok(Served::Yes(Requeue::After(Duration::ZERO))),
             // The queue is full, or the time of state has still to catch up after an outage.
-            Err(ProposeError::Rejected(rejection)) => Ok(Served::No { why: rejection.to_string(), late }),
+            Err(ProposeError::Rejected(rejection)) => {
+                Ok(Served::No { why: rejection.to_string(), late })
+            }
             Err(error) => Err(error.into()),
         }
     }

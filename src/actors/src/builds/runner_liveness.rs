@@ -1,5 +1,6 @@
-//! Last heartbeats of the runners of all servers, by [`awake_clock`] of this one. Every server keeps them in memory, so that a new leader
-//! can assign builds at once; it gives every attempt the whole grace all the same.
+//! Last heartbeats of the runners of all servers, by [`awake_clock`] of this one. Every server
+//! keeps them in memory, so that a new leader can assign builds at once; it gives every attempt the
+//! whole grace all the same.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +29,8 @@ struct Heartbeat {
     is_connected: bool,
 }
 
-/// The last heartbeat of a connected runner, as its server passes it on. With its age, since servers share no clock.
+/// The last heartbeat of a connected runner, as its server passes it on. With its age, since
+/// servers share no clock.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RelayedHeartbeat {
     age: Duration,
@@ -52,15 +54,25 @@ impl RunnerLiveness {
         Self { since: awake_clock::now(), heartbeats: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Records a heartbeat of `runner` with its `attempts`. A runner that does not accept work is assigned no others.
-    pub fn heartbeat(&self, runner: &RunnerName, attempts: BTreeSet<(BuildId, u32)>, accepts_work: bool) {
-        let heartbeat = Heartbeat { at: awake_clock::now(), attempts, accepts_work, is_connected: true };
+    /// Records a heartbeat of `runner` with its `attempts`. A runner that does not accept work is
+    /// assigned no others.
+    pub fn heartbeat(
+        &self,
+        runner: &RunnerName,
+        attempts: BTreeSet<(BuildId, u32)>,
+        accepts_work: bool,
+    ) {
+        let heartbeat =
+            Heartbeat { at: awake_clock::now(), attempts, accepts_work, is_connected: true };
         self.heartbeats().entry(runner.clone()).or_default().insert(None, heartbeat);
     }
 
-    /// Records that the session of `runner` has ended: it is assigned nothing, and the grace of its attempts runs.
+    /// Records that the session of `runner` has ended: it is assigned nothing, and the grace of its
+    /// attempts runs.
     pub fn disconnect(&self, runner: &RunnerName) {
-        if let Some(last) = self.heartbeats().get_mut(runner).and_then(|servers| servers.get_mut(&None)) {
+        if let Some(last) =
+            self.heartbeats().get_mut(runner).and_then(|servers| servers.get_mut(&None))
+        {
             last.is_connected = false;
         }
     }
@@ -69,38 +81,57 @@ impl RunnerLiveness {
     pub fn status(&self) -> BTreeMap<RunnerName, RelayedHeartbeat> {
         let now = awake_clock::now();
         let relayed = |(runner, servers): (&RunnerName, &ByServer)| {
-            let Heartbeat { at, attempts, accepts_work, .. } = servers.get(&None).filter(|last| last.is_connected)?.clone();
-            Some((runner.clone(), RelayedHeartbeat { age: now.saturating_sub(at), attempts, accepts_work }))
+            let Heartbeat { at, attempts, accepts_work, .. } =
+                servers.get(&None).filter(|last| last.is_connected)?.clone();
+            Some((
+                runner.clone(),
+                RelayedHeartbeat { age: now.saturating_sub(at), attempts, accepts_work },
+            ))
         };
         self.heartbeats().iter().filter_map(relayed).collect()
     }
 
-    /// Takes in the [`status`](Self::status) of another server. The sessions that it no longer lists have ended.
+    /// Takes in the [`status`](Self::status) of another server. The sessions that it no longer
+    /// lists have ended.
     pub fn mirror(&self, server: u64, runners: BTreeMap<RunnerName, RelayedHeartbeat>) {
         let (mut heartbeats, now) = (self.heartbeats(), awake_clock::now());
         heartbeats.retain(|_, servers| {
             servers.entry(Some(server)).and_modify(|last| last.is_connected = false);
             // Beyond the grace, an old heartbeat says no more than none.
-            servers.retain(|_, last| last.is_connected || now.saturating_sub(last.at) <= RUNNER_GRACE.as_duration());
+            servers.retain(|_, last| {
+                last.is_connected || now.saturating_sub(last.at) <= RUNNER_GRACE.as_duration()
+            });
             !servers.is_empty()
         });
         for (runner, RelayedHeartbeat { age, attempts, accepts_work }) in runners {
-            let heartbeat = Heartbeat { at: now.saturating_sub(age), attempts, accepts_work, is_connected: true };
+            let heartbeat = Heartbeat {
+                at: now.saturating_sub(age),
+                attempts,
+                accepts_work,
+                is_connected: true,
+            };
             heartbeats.entry(runner).or_default().insert(Some(server), heartbeat);
         }
     }
 
     /// The lowest id of another server that has a session with `runner`.
     pub fn other_server(&self, runner: &RunnerName) -> Option<u64> {
-        self.heartbeats().get(runner)?.iter().find_map(|(server, last)| server.filter(|_| last.is_connected))
+        self.heartbeats()
+            .get(runner)?
+            .iter()
+            .find_map(|(server, last)| server.filter(|_| last.is_connected))
     }
 
     /// Returns the last heartbeat of `runner`, as far as it concerns `attempt`.
     pub fn last_heartbeat(&self, runner: &RunnerName, attempt: (BuildId, u32)) -> LastHeartbeat {
         match self.heartbeats().get(runner).and_then(newest) {
             None => LastHeartbeat::Missing(millis(awake_clock::now().saturating_sub(self.since))),
-            Some(last) if !last.is_connected => LastHeartbeat::Missing(millis(awake_clock::now().saturating_sub(last.at))),
-            Some(last) if last.attempts.contains(&attempt) => match awake_clock::now().saturating_sub(last.at) {
+            Some(last) if !last.is_connected => {
+                LastHeartbeat::Missing(millis(awake_clock::now().saturating_sub(last.at)))
+            }
+            Some(last) if last.attempts.contains(&attempt) => match awake_clock::now()
+                .saturating_sub(last.at)
+            {
                 silent if silent > HEARTBEAT_EVERY * 2 => LastHeartbeat::Missing(millis(silent)),
                 _ => LastHeartbeat::WithAttempt,
             },
@@ -120,9 +151,16 @@ impl RunnerLiveness {
 
     fn connected_with(&self, condition: fn(&Heartbeat) -> bool) -> BTreeSet<RunnerName> {
         let (heartbeats, now) = (self.heartbeats(), awake_clock::now());
-        let is_wanted =
-            |last: &Heartbeat| last.is_connected && condition(last) && now.saturating_sub(last.at) <= HEARTBEAT_EVERY * 3;
-        heartbeats.iter().filter(|(_, servers)| newest(servers).is_some_and(is_wanted)).map(|(name, _)| name.clone()).collect()
+        let is_wanted = |last: &Heartbeat| {
+            last.is_connected
+                && condition(last)
+                && now.saturating_sub(last.at) <= HEARTBEAT_EVERY * 3
+        };
+        heartbeats
+            .iter()
+            .filter(|(_, servers)| newest(servers).is_some_and(is_wanted))
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     fn heartbeats(&self) -> MutexGuard<'_, BTreeMap<RunnerName, ByServer>> {
@@ -149,12 +187,16 @@ mod tests {
         liveness.heartbeat(&runner, BTreeSet::new(), true);
         liveness.disconnect(&runner);
         assert_eq!(liveness.available(), BTreeSet::new());
-        assert!(matches!(liveness.last_heartbeat(&runner, (BuildId(1), 1)), LastHeartbeat::Missing(_)));
+        assert!(matches!(
+            liveness.last_heartbeat(&runner, (BuildId(1), 1)),
+            LastHeartbeat::Missing(_)
+        ));
     }
 
     #[test]
     fn runner_that_accepts_no_work_keeps_its_attempts_and_is_left_out() {
-        let (liveness, runner, attempt) = (RunnerLiveness::new(), "r1".parse().unwrap(), (BuildId(1), 1));
+        let (liveness, runner, attempt) =
+            (RunnerLiveness::new(), "r1".parse().unwrap(), (BuildId(1), 1));
         liveness.heartbeat(&runner, [attempt].into(), false);
         assert_eq!(liveness.available(), BTreeSet::new());
         assert_eq!(liveness.last_heartbeat(&runner, attempt), LastHeartbeat::WithAttempt);
@@ -173,7 +215,9 @@ mod tests {
         assert!(leader.status().is_empty(), "hearsay is not passed on");
         leader.mirror(2, BTreeMap::new());
         assert_eq!((leader.other_server(&runner), leader.available().len()), (None, 0));
-        assert!(matches!(leader.last_heartbeat(&runner, attempt), LastHeartbeat::Missing(silent) if silent < RUNNER_GRACE));
+        assert!(
+            matches!(leader.last_heartbeat(&runner, attempt), LastHeartbeat::Missing(silent) if silent < RUNNER_GRACE)
+        );
         leader.mirror(3, follower.status());
         leader.mirror(2, BTreeMap::new());
         assert_eq!(leader.last_heartbeat(&runner, attempt), LastHeartbeat::WithAttempt);

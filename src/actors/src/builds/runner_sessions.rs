@@ -1,7 +1,8 @@
-//! The runners connected to this server: assignments down, heartbeats up. Each session is one task, which the change feed wakes when a
-//! build concerns its runner. Knows nothing of how attempts run.
+//! The runners connected to this server: assignments down, heartbeats up. Each session is one task,
+//! which the change feed wakes when a build concerns its runner. Knows nothing of how attempts run.
 //!
-//! - `logs`: live logs, read from a runner for whoever follows them; `remote_logs`: from the runners of other servers
+//! - `logs`: live logs, read from a runner for whoever follows them; `remote_logs`: from the
+//!   runners of other servers
 //! - `pools`: advice for the runners that have a scale hook
 
 mod logs;
@@ -44,7 +45,8 @@ use swell_model::{
 };
 use swell_raft::{FeedItem, Node};
 
-/// Time without a frame after which a session ends. Half the grace: a runner whose connection broke unnoticed finds its name free in time.
+/// Time without a frame after which a session ends. Half the grace: a runner whose connection broke
+/// unnoticed finds its name free in time.
 const SILENCE_MAX: Duration = HEARTBEAT_EVERY.saturating_mul(3);
 
 type RunnerLink = Link<RunnerToServer, ServerToRunner>;
@@ -130,7 +132,9 @@ impl RunnerSessions {
             };
             for change in &batch.changes {
                 if let Change::Build(build) = change {
-                    affected_runners(build).filter_map(|runner| connected.get(runner)).for_each(wake);
+                    affected_runners(build)
+                        .filter_map(|runner| connected.get(runner))
+                        .for_each(wake);
                 }
             }
         }
@@ -143,7 +147,11 @@ impl RunnerSessions {
         tracing::info!(%runner, %reason, "runner disconnected");
     }
 
-    async fn converse(&self, name: &RunnerName, link: &mut RunnerLink) -> Result<Infallible, SessionEnd> {
+    async fn converse(
+        &self,
+        name: &RunnerName,
+        link: &mut RunnerLink,
+    ) -> Result<Infallible, SessionEnd> {
         let RunnerToServer::Hello { version, info } = receive(link, Instant::now()).await? else {
             return Err(SessionEnd::Unexpected);
         };
@@ -151,11 +159,17 @@ impl RunnerSessions {
             return refuse(link, RunnerRefusal::Version { server }).await;
         }
         let (logs, mut log_requests) = LogRelay::new();
-        let session = Connected { assignments_changed: Arc::default(), logs, is_pooled: info.is_pooled };
-        let Some(_registration) = self.register(name, &session) else { return refuse(link, RunnerRefusal::NameInUse).await };
-        // Once this is applied here, so is all before it: a runner deletes the attempts that older state would leave out.
+        let session =
+            Connected { assignments_changed: Arc::default(), logs, is_pooled: info.is_pooled };
+        let Some(_registration) = self.register(name, &session) else {
+            return refuse(link, RunnerRefusal::NameInUse).await;
+        };
+        // Once this is applied here, so is all before it: a runner deletes the attempts that older
+        // state would leave out.
         let action = FleetAction::RegisterRunner { name: name.clone(), info };
-        self.node.propose(Proposal::new(action, Principal::new(Role::Runner, name.as_str()))).await?;
+        self.node
+            .propose(Proposal::new(action, Principal::new(Role::Runner, name.as_str())))
+            .await?;
         tracing::info!(runner = %name, "runner connected");
         let mut assigned = self.send_assignments(name, link).await?;
         let mut received_at = Instant::now();
@@ -171,10 +185,17 @@ impl RunnerSessions {
         }
     }
 
-    /// Takes the name for a session. None while another has it: two machines with one token would both run each attempt.
-    fn register<'s>(&'s self, name: &'s RunnerName, session: &Connected) -> Option<Registration<'s>> {
+    /// Takes the name for a session. None while another has it: two machines with one token would
+    /// both run each attempt.
+    fn register<'s>(
+        &'s self,
+        name: &'s RunnerName,
+        session: &Connected,
+    ) -> Option<Registration<'s>> {
         match self.connected().entry(name.clone()) {
-            Entry::Vacant(free) if self.liveness.other_server(name).is_none() => free.insert(session.clone()),
+            Entry::Vacant(free) if self.liveness.other_server(name).is_none() => {
+                free.insert(session.clone())
+            }
             _ => return None,
         };
         Some(Registration { sessions: self, name })
@@ -190,7 +211,8 @@ impl RunnerSessions {
     ) -> Result<(), SessionEnd> {
         match message {
             RunnerToServer::Heartbeat(status) => {
-                // Two may have got in at two servers at once, or while those were cut apart: the one at the lower id stays.
+                // Two may have got in at two servers at once, or while those were cut apart: the
+                // one at the lower id stays.
                 if self.liveness.other_server(name).is_some_and(|other| other < self.server) {
                     return Err(SessionEnd::Refused(RunnerRefusal::NameInUse));
                 }
@@ -199,9 +221,15 @@ impl RunnerSessions {
                 if !session.is_pooled {
                     return send(link, ServerToRunner::Heartbeat).await;
                 }
-                let (pools, liveness, view, name) =
-                    (Arc::clone(&self.pools), Arc::clone(&self.liveness), self.node.view(), name.clone());
-                let advice = blocking(move || pools.advice(&view, &liveness, &name)).await.ok_or(SessionEnd::Closed)??;
+                let (pools, liveness, view, name) = (
+                    Arc::clone(&self.pools),
+                    Arc::clone(&self.liveness),
+                    self.node.view(),
+                    name.clone(),
+                );
+                let advice = blocking(move || pools.advice(&view, &liveness, &name))
+                    .await
+                    .ok_or(SessionEnd::Closed)??;
                 send(link, ServerToRunner::Pool(advice)).await
             }
             RunnerToServer::Log { reader, chunks } => {
@@ -211,9 +239,14 @@ impl RunnerSessions {
         }
     }
 
-    async fn send_assignments(&self, name: &RunnerName, link: &mut RunnerLink) -> Result<BTreeSet<AttemptKey>, SessionEnd> {
+    async fn send_assignments(
+        &self,
+        name: &RunnerName,
+        link: &mut RunnerLink,
+    ) -> Result<BTreeSet<AttemptKey>, SessionEnd> {
         let (view, name) = (self.node.view(), name.clone());
-        let assigned = blocking(move || assignments(&view, &name)).await.ok_or(SessionEnd::Closed)??;
+        let assigned =
+            blocking(move || assignments(&view, &name)).await.ok_or(SessionEnd::Closed)??;
         let attempts = assigned.iter().map(Assignment::key).collect();
         send(link, ServerToRunner::Assignments(assigned)).await?;
         Ok(attempts)
@@ -221,7 +254,10 @@ impl RunnerSessions {
 
     fn runner_of(&self, (build, attempt): AttemptKey) -> Option<RunnerName> {
         let read = self.node.view().get::<Build>(&key(build.0));
-        let attempts = read.inspect_err(|error| tracing::error!(%build, %error, "failed to read a build")).ok()??.attempts;
+        let attempts = read
+            .inspect_err(|error| tracing::error!(%build, %error, "failed to read a build"))
+            .ok()??
+            .attempts;
         Some(attempts.into_iter().find(|known| known.number == attempt)?.runner)
     }
 
@@ -233,7 +269,12 @@ impl RunnerSessions {
 }
 
 impl LogSource for RunnerSessions {
-    fn follow(&self, build: BuildId, attempt: u32, start: u64) -> Option<BoxStream<'static, LogChunk>> {
+    fn follow(
+        &self,
+        build: BuildId,
+        attempt: u32,
+        start: u64,
+    ) -> Option<BoxStream<'static, LogChunk>> {
         let attempt = (build, attempt);
         self.follow_here(attempt, start).or_else(|| {
             let server = self.liveness.other_server(&self.runner_of(attempt)?)?;
@@ -242,12 +283,21 @@ impl LogSource for RunnerSessions {
     }
 }
 
-async fn receive(link: &mut RunnerLink, silent_since: Instant) -> Result<RunnerToServer, SessionEnd> {
-    timeout_at(silent_since + SILENCE_MAX, link.incoming.next()).await.map_err(|_| SessionEnd::Silent)?.ok_or(SessionEnd::Closed)
+async fn receive(
+    link: &mut RunnerLink,
+    silent_since: Instant,
+) -> Result<RunnerToServer, SessionEnd> {
+    timeout_at(silent_since + SILENCE_MAX, link.incoming.next())
+        .await
+        .map_err(|_| SessionEnd::Silent)?
+        .ok_or(SessionEnd::Closed)
 }
 
 async fn send(link: &mut RunnerLink, message: ServerToRunner) -> Result<(), SessionEnd> {
-    timeout(SILENCE_MAX, link.outgoing.send(message)).await.map_err(|_| SessionEnd::Silent)?.map_err(|_| SessionEnd::Closed)
+    timeout(SILENCE_MAX, link.outgoing.send(message))
+        .await
+        .map_err(|_| SessionEnd::Silent)?
+        .map_err(|_| SessionEnd::Closed)
 }
 
 async fn refuse(link: &mut RunnerLink, refusal: RunnerRefusal) -> Result<Infallible, SessionEnd> {

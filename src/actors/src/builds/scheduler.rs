@@ -1,4 +1,5 @@
-//! The scheduler: gives queued builds to runners as `model::build::schedule` says, as many at once as it may.
+//! The scheduler: gives queued builds to runners as `model::build::schedule` says, as many at once
+//! as it may.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,12 +35,27 @@ pub(crate) struct SchedulerReconciler {
 }
 
 impl SchedulerReconciler {
-    /// Removes a runner that has left its pool for good. Needs no timer: the leader wakes each actor now and then.
-    async fn forget_absent(&mut self, context: &LeaderContext, connected: &BTreeSet<RunnerName>) -> Result<(), ReconcileError> {
+    /// Removes a runner that has left its pool for good. Needs no timer: the leader wakes each
+    /// actor now and then.
+    async fn forget_absent(
+        &mut self,
+        context: &LeaderContext,
+        connected: &BTreeSet<RunnerName>,
+    ) -> Result<(), ReconcileError> {
         let now = awake_clock::now();
-        let since = |name: &RunnerName| (name.clone(), self.absent.get(name).copied().unwrap_or(now));
-        self.absent = context.projections().queue.pooled_runners().filter(|name| !connected.contains(*name)).map(since).collect();
-        let gone = self.absent.iter().find(|(_, since)| now.saturating_sub(**since) > POOLED_RUNNER_KEPT.as_duration());
+        let since =
+            |name: &RunnerName| (name.clone(), self.absent.get(name).copied().unwrap_or(now));
+        self.absent = context
+            .projections()
+            .queue
+            .pooled_runners()
+            .filter(|name| !connected.contains(*name))
+            .map(since)
+            .collect();
+        let gone = self
+            .absent
+            .iter()
+            .find(|(_, since)| now.saturating_sub(**since) > POOLED_RUNNER_KEPT.as_duration());
         if let Some(name) = gone.map(|(name, _)| name.clone()) {
             self.absent.remove(&name);
             context.propose(Self::NAME, FleetAction::RemoveRunner { name }).await?;
@@ -66,15 +82,18 @@ impl Reconciler for SchedulerReconciler {
             return Ok(Requeue::After(TICK));
         }
         let assign = found.schedule().assign;
-        let propose =
-            |(build, runner)| async move { (build, context.propose(Self::NAME, BuildAction::Assign { build, runner }).await) };
+        let propose = |(build, runner)| async move {
+            (build, context.propose(Self::NAME, BuildAction::Assign { build, runner }).await)
+        };
         let mut assigned = stream::iter(assign).map(propose).buffer_unordered(ASSIGN_AT_ONCE);
         let mut applied = 0;
         while let Some((build, outcome)) = assigned.next().await {
             match outcome {
                 Ok(outcome) => applied = applied.max(outcome.last_event.index),
                 // Canceled or assigned meanwhile: its change wakes this actor.
-                Err(ProposeError::Rejected(rejection)) => tracing::debug!(%build, %rejection, "assignment rejected"),
+                Err(ProposeError::Rejected(rejection)) => {
+                    tracing::debug!(%build, %rejection, "assignment rejected")
+                }
                 Err(error) => return Err(error.into()),
             }
         }

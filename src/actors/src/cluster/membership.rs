@@ -1,4 +1,5 @@
-//! The leader's care for the servers: makes the membership of Raft follow state, and compares their chains of events.
+//! The leader's care for the servers: makes the membership of Raft follow state, and compares their
+//! chains of events.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -47,25 +48,45 @@ impl Reconciler for MembershipReconciler {
     }
 }
 
-async fn take_step(context: &LeaderContext, servers: &Servers, healthy: &BTreeSet<u64>) -> Result<(), MembersError> {
+async fn take_step(
+    context: &LeaderContext,
+    servers: &Servers,
+    healthy: &BTreeSet<u64>,
+) -> Result<(), MembersError> {
     let node = &context.node;
     let members = node.members().await?;
     if members.term != context.epoch.0 {
         return Err(MembersError::Changed);
     }
-    let Some(step) = next_step(servers, &as_model(&members, node.id()), healthy) else { return Ok(()) };
+    let Some(step) = next_step(servers, &as_model(&members, node.id()), healthy) else {
+        return Ok(());
+    };
     tracing::info!(?step, "changing the members");
     let change = match step {
-        MembershipStep::AddLearner { server, address } => MembersChange::AddLearner { server, address },
-        MembershipStep::SetAddress { server, address } => MembersChange::SetAddress { server, address },
+        MembershipStep::AddLearner { server, address } => {
+            MembersChange::AddLearner { server, address }
+        }
+        MembershipStep::SetAddress { server, address } => {
+            MembersChange::SetAddress { server, address }
+        }
         MembershipStep::Promote(server) => MembersChange::Promote(server),
         MembershipStep::Remove(server) => MembersChange::Remove(server),
-        MembershipStep::TransferLeadership(server) => return node.transfer_leadership(server).await,
+        MembershipStep::TransferLeadership(server) => {
+            return node.transfer_leadership(server).await;
+        }
         MembershipStep::Record(action) => {
-            return context.propose(MembershipReconciler::NAME, action).await.map(drop).map_err(MembersError::Unavailable);
+            return context
+                .propose(MembershipReconciler::NAME, action)
+                .await
+                .map(drop)
+                .map_err(MembersError::Unavailable);
         }
     };
-    let point = if matches!(change, MembersChange::Promote(_)) { "membership::promoted" } else { "membership::changed" };
+    let point = if matches!(change, MembersChange::Promote(_)) {
+        "membership::promoted"
+    } else {
+        "membership::changed"
+    };
     node.change_members(members.version, change).await?;
     swell_system::crash::point(point);
     Ok(())
@@ -74,8 +95,17 @@ async fn take_step(context: &LeaderContext, servers: &Servers, healthy: &BTreeSe
 fn as_model(members: &Members, leader: u64) -> RaftMembers {
     RaftMembers {
         leader,
-        addresses: members.servers.iter().map(|(id, member)| (*id, member.address.clone())).collect(),
-        voters: members.servers.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect(),
+        addresses: members
+            .servers
+            .iter()
+            .map(|(id, member)| (*id, member.address.clone()))
+            .collect(),
+        voters: members
+            .servers
+            .iter()
+            .filter(|(_, member)| member.is_voter)
+            .map(|(id, _)| *id)
+            .collect(),
     }
 }
 
@@ -92,11 +122,20 @@ impl PeriodicTask for ChainsTask {
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
         let node = &context.node;
-        let (servers, newest) = (Servers::load(&node.view())?, Cluster::load(&node.view())?.last_event);
+        let (servers, newest) =
+            (Servers::load(&node.view())?, Cluster::load(&node.view())?.last_event);
         let at = self.settled.replace(newest).unwrap_or(newest);
         let heads = node.chain_heads(&servers, at).await;
-        let is_trusted = |server: &u64| servers.members.get(server).is_some_and(|member| !member.has_diverged);
-        if heads.iter().filter(|(server, _)| is_trusted(server)).map(|(_, head)| head).collect::<BTreeSet<_>>().len() > 1 {
+        let is_trusted =
+            |server: &u64| servers.members.get(server).is_some_and(|member| !member.has_diverged);
+        if heads
+            .iter()
+            .filter(|(server, _)| is_trusted(server))
+            .map(|(_, head)| head)
+            .collect::<BTreeSet<_>>()
+            .len()
+            > 1
+        {
             tracing::error!(%at, ?heads, "servers have different chains of events");
         }
         for server in diverged(&heads, servers.members.len(), node.id()) {

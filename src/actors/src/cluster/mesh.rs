@@ -1,5 +1,6 @@
-//! The mesh of servers: ractor_cluster over connections of the peer port, with the reconnects, deadlines and bounds that it lacks. A server
-//! asks another a small question, and may get no answer. Knows nothing of what questions mean.
+//! The mesh of servers: ractor_cluster over connections of the peer port, with the reconnects,
+//! deadlines and bounds that it lacks. A server asks another a small question, and may get no
+//! answer. Knows nothing of what questions mean.
 //!
 //! - `actors`: ractor_cluster's server, and the one actor of this node that others can address
 //! - `connection`: bytes between a connection and a session
@@ -52,15 +53,23 @@ struct Session {
 }
 
 impl Mesh {
-    /// Keeps one session with each member, and answers their questions with `answer`, which must not block. Ends only when it fails.
-    pub async fn run<Q, A>(self, peers: Peers, answer: impl Fn(Q) -> A + Send + Sync + 'static) -> io::Result<()>
+    /// Keeps one session with each member, and answers their questions with `answer`, which must
+    /// not block. Ends only when it fails.
+    pub async fn run<Q, A>(
+        self,
+        peers: Peers,
+        answer: impl Fn(Q) -> A + Send + Sync + 'static,
+    ) -> io::Result<()>
     where
         Q: DeserializeOwned + 'static,
         A: Serialize + 'static,
     {
         // A question of a newer version gets no answer.
-        let answer = move |question: &[u8]| rmp_serde::to_vec_named(&answer(rmp_serde::from_slice(question).ok()?)).ok();
-        let (actors, running) = MeshActors::start(peers.id(), Box::new(answer)).await.map_err(io::Error::other)?;
+        let answer = move |question: &[u8]| {
+            rmp_serde::to_vec_named(&answer(rmp_serde::from_slice(question).ok()?)).ok()
+        };
+        let (actors, running) =
+            MeshActors::start(peers.id(), Box::new(answer)).await.map_err(io::Error::other)?;
         let (mesh, accepting) = (self.clone(), actors.clone());
         peers.accept_mesh(move |server, stream| {
             let (mesh, actors) = (mesh.clone(), accepting.clone());
@@ -80,11 +89,20 @@ impl Mesh {
 
     /// The servers that can be asked now.
     pub fn servers(&self) -> Vec<u64> {
-        self.sessions().iter().filter(|(_, session)| session.actor.is_some()).map(|(server, _)| *server).collect()
+        self.sessions()
+            .iter()
+            .filter(|(_, session)| session.actor.is_some())
+            .map(|(server, _)| *server)
+            .collect()
     }
 
-    /// Asks `server` once. `None` at once without a session, and after [`ANSWERED_WITHIN`] without an answer.
-    pub async fn ask<A: DeserializeOwned>(&self, server: u64, question: &impl Serialize) -> Option<A> {
+    /// Asks `server` once. `None` at once without a session, and after [`ANSWERED_WITHIN`] without
+    /// an answer.
+    pub async fn ask<A: DeserializeOwned>(
+        &self,
+        server: u64,
+        question: &impl Serialize,
+    ) -> Option<A> {
         let Session { actor, questions, .. } = self.sessions().get(&server).cloned()?;
         let (actor, question) = (actor?, rmp_serde::to_vec_named(question).ok()?);
         let asking = async {
@@ -108,25 +126,44 @@ impl Mesh {
                 Ok(stream) => self.keep_session(&actors, server, stream, false).await,
                 Err(error) => tracing::debug!(server, %error, "failed to connect the mesh"),
             }
-            delay = if began.elapsed() > REDIAL_MAX { REDIAL_FIRST } else { (2 * delay).min(REDIAL_MAX) };
+            delay = if began.elapsed() > REDIAL_MAX {
+                REDIAL_FIRST
+            } else {
+                (2 * delay).min(REDIAL_MAX)
+            };
             sleep(delay).await;
         }
     }
 
-    /// Serves a connection until it fails or a newer one replaces it: a server that dials again has given the older one up.
-    async fn keep_session(&self, actors: &MeshActors, server: u64, stream: PeerStream, is_accepted: bool) {
+    /// Serves a connection until it fails or a newer one replaces it: a server that dials again has
+    /// given the older one up.
+    async fn keep_session(
+        &self,
+        actors: &MeshActors,
+        server: u64,
+        stream: PeerStream,
+        is_accepted: bool,
+    ) {
         let ended = CancellationToken::new();
         let _ends = ended.clone().drop_guard();
-        let session = Session { actor: None, questions: Arc::new(Semaphore::new(QUESTIONS_MAX)), ended: ended.clone() };
+        let session = Session {
+            actor: None,
+            questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
+            ended: ended.clone(),
+        };
         if let Some(older) = self.sessions().insert(server, session) {
             older.ended.cancel();
         }
         let opened = |actor| {
-            if let Some(session) = self.sessions().get_mut(&server).filter(|_| !ended.is_cancelled()) {
+            if let Some(session) =
+                self.sessions().get_mut(&server).filter(|_| !ended.is_cancelled())
+            {
                 session.actor = Some(actor);
             }
         };
-        if let Some(Err(error)) = ended.run_until_cancelled(serve(actors, stream, is_accepted, opened)).await {
+        if let Some(Err(error)) =
+            ended.run_until_cancelled(serve(actors, stream, is_accepted, opened)).await
+        {
             tracing::debug!(server, %error, "session of the mesh ended");
         }
     }
@@ -139,7 +176,8 @@ async fn serve(
     is_accepted: bool,
     opened: impl FnOnce(ActorCell),
 ) -> io::Result<Infallible> {
-    // Each side names its actor here, where the certificate says who speaks. Any node could join a process group under any name.
+    // Each side names its actor here, where the certificate says who speaks. Any node could join a
+    // process group under any name.
     let introduce = async {
         stream.write_u64(actors.pid()).await?;
         stream.flush().await?;
@@ -165,7 +203,9 @@ where
         let others = peers.others();
         tasks.retain(|server, _| others.contains(server));
         for server in others {
-            tasks.entry(server).or_insert_with(|| task(server).map(|task| AbortOnDropHandle::new(tokio::spawn(task))));
+            tasks.entry(server).or_insert_with(|| {
+                task(server).map(|task| AbortOnDropHandle::new(tokio::spawn(task)))
+            });
         }
     }
 }
@@ -181,7 +221,8 @@ mod tests {
     /// A server that answers a number with its id and that number.
     fn start(network: &Network, id: u64) -> (Mesh, AbortOnDropHandle<io::Result<()>>) {
         let mesh = Mesh::default();
-        let running = tokio::spawn(mesh.clone().run(network.start(id), move |number: u32| (id, number)));
+        let running =
+            tokio::spawn(mesh.clone().run(network.start(id), move |number: u32| (id, number)));
         (mesh, AbortOnDropHandle::new(running))
     }
 
@@ -198,7 +239,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn servers_answer_each_other_also_after_a_refusal_and_after_a_restart() {
         let network = Network::new(3);
-        let [(first, _first), (second, _second), (_, third)] = [1, 2, 3].map(|id| start(&network, id));
+        let [(first, _first), (second, _second), (_, third)] =
+            [1, 2, 3].map(|id| start(&network, id));
         wait_for_sessions(&first, &[2, 3]).await;
         wait_for_sessions(&second, &[1, 3]).await;
         assert_eq!(first.ask::<(u64, u32)>(2, &"of a newer version").await, None);

@@ -1,5 +1,6 @@
-//! Follows the event log for one receiver and delivers its notifications at least once. The log is the queue: memory holds one batch, however
-//! long the receiver is away. Knows nothing of how a notification travels.
+//! Follows the event log for one receiver and delivers its notifications at least once. The log is
+//! the queue: memory holds one batch, however long the receiver is away. Knows nothing of how a
+//! notification travels.
 
 use std::{
     collections::BTreeSet,
@@ -8,7 +9,8 @@ use std::{
 };
 
 use crate::supervision::{
-    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError, supervise::blocking,
+    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+    supervise::blocking,
 };
 use swell_model::{
     command::ClusterAction,
@@ -39,7 +41,8 @@ pub(crate) struct NotifierTask {
     receiver: Arc<dyn NotificationReceiver>,
     /// The notifications of the recorded batch that are not delivered yet.
     unsent: NotificationBatch,
-    /// Nothing up to here is left to send. Ahead of the recorded cursor while nothing of interest happens.
+    /// Nothing up to here is left to send. Ahead of the recorded cursor while nothing of interest
+    /// happens.
     passed: EventSeq,
     recorded_at: Instant,
     retry_delay: Duration,
@@ -48,22 +51,41 @@ pub(crate) struct NotifierTask {
 impl NotifierTask {
     pub fn new(receiver: Arc<dyn NotificationReceiver>) -> Self {
         let (unsent, passed) = Default::default();
-        Self { receiver, unsent, passed, recorded_at: Instant::now(), retry_delay: RETRY_DELAY_FIRST }
+        Self {
+            receiver,
+            unsent,
+            passed,
+            recorded_at: Instant::now(),
+            retry_delay: RETRY_DELAY_FIRST,
+        }
     }
 
-    async fn record(&mut self, context: &LeaderContext, delivered: EventSeq, batch_end: EventSeq) -> Result<(), ReconcileError> {
-        let cursor = NotificationCursor { receiver: self.receiver.name().clone(), delivered, batch_end };
+    async fn record(
+        &mut self,
+        context: &LeaderContext,
+        delivered: EventSeq,
+        batch_end: EventSeq,
+    ) -> Result<(), ReconcileError> {
+        let cursor =
+            NotificationCursor { receiver: self.receiver.name().clone(), delivered, batch_end };
         context.propose(Self::NAME, ClusterAction::RecordNotified { cursor }).await?;
         self.recorded_at = Instant::now();
         Ok(())
     }
 
-    /// Reads the batch that `cursor` names, or else a new one. Returns the time until the next step.
-    async fn next_batch(&mut self, context: &LeaderContext, cursor: &NotificationCursor) -> Result<Duration, ReconcileError> {
+    /// Reads the batch that `cursor` names, or else a new one. Returns the time until the next
+    /// step.
+    async fn next_batch(
+        &mut self,
+        context: &LeaderContext,
+        cursor: &NotificationCursor,
+    ) -> Result<Duration, ReconcileError> {
         let (events, topics) = (context.node.events(), self.receiver.topics().clone());
         let after = self.passed.max(cursor.delivered);
         let up_to = if cursor.batch_end > after { cursor.batch_end } else { events.last() };
-        let Some(read) = blocking(move || read_batch(&events, &topics, after, up_to)).await else { return Ok(READ_EVERY) };
+        let Some(read) = blocking(move || read_batch(&events, &topics, after, up_to)).await else {
+            return Ok(READ_EVERY);
+        };
         match read {
             Ok((batch, end)) if batch.is_empty() => {
                 self.passed = end;
@@ -100,14 +122,17 @@ impl PeriodicTask for NotifierTask {
     const FIRST_AFTER: Duration = Duration::ZERO;
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
-        let cursor: Option<NotificationCursor> = context.node.view().get(&key(self.receiver.name().as_str()))?;
+        let cursor: Option<NotificationCursor> =
+            context.node.view().get(&key(self.receiver.name().as_str()))?;
         let Some(cursor) = cursor else {
             // A new receiver is not alerted to history.
             let newest = context.node.events().last();
             self.record(context, newest, newest).await?;
             return Ok(READ_EVERY);
         };
-        let Some(notification) = self.unsent.values().next() else { return self.next_batch(context, &cursor).await };
+        let Some(notification) = self.unsent.values().next() else {
+            return self.next_batch(context, &cursor).await;
+        };
         let (receiver, topic, count) = (&cursor.receiver, notification.topic, notification.count);
         match self.receiver.deliver(notification).await {
             Ok(()) => self.retry_delay = RETRY_DELAY_FIRST,
@@ -130,7 +155,8 @@ impl PeriodicTask for NotifierTask {
     }
 }
 
-/// The notifications about the events after `after`, and how far was read: `up_to`, unless there are too many or a gap follows. Blocking.
+/// The notifications about the events after `after`, and how far was read: `up_to`, unless there
+/// are too many or a gap follows. Blocking.
 fn read_batch(
     events: &EventStore,
     topics: &BTreeSet<Topic>,

@@ -1,4 +1,5 @@
-//! Since when each target's agent has been gone, by [`awake_clock`] of this leader. A new leader gives everyone the whole grace.
+//! Since when each target's agent has been gone, by [`awake_clock`] of this leader. A new leader
+//! gives everyone the whole grace.
 
 use std::{
     collections::BTreeMap,
@@ -40,7 +41,8 @@ impl AbsenceClock {
         self.absences().update(connected, awake_clock::now());
     }
 
-    /// Those of `all` targets that have been gone for longer than the grace and are not `lost` already.
+    /// Those of `all` targets that have been gone for longer than the grace and are not `lost`
+    /// already.
     pub fn gone(&self, all: &RoaringBitmap, lost: &RoaringBitmap) -> RoaringBitmap {
         self.absences().gone(all, lost, awake_clock::now())
     }
@@ -58,8 +60,9 @@ impl Absences {
         self.connected = connected;
     }
 
-    /// A target that was never seen connected is gone since it was first missed: it may have joined a moment ago. Those that are lost are
-    /// forgotten: they may be many, and nothing changes before they connect.
+    /// A target that was never seen connected is gone since it was first missed: it may have joined
+    /// a moment ago. Those that are lost are forgotten: they may be many, and nothing changes
+    /// before they connect.
     fn gone(&mut self, all: &RoaringBitmap, lost: &RoaringBitmap, now: Duration) -> RoaringBitmap {
         let watched = all - lost;
         self.gone_since.retain(|target, _| watched.contains(*target));
@@ -67,7 +70,11 @@ impl Absences {
             self.gone_since.entry(target).or_insert(now);
         }
         let is_over = |since: &Duration| now.saturating_sub(*since) > TARGET_GRACE.as_duration();
-        self.gone_since.iter().filter(|(_, since)| is_over(since)).map(|(target, _)| *target).collect()
+        self.gone_since
+            .iter()
+            .filter(|(_, since)| is_over(since))
+            .map(|(target, _)| *target)
+            .collect()
     }
 }
 
@@ -80,23 +87,33 @@ mod tests {
 
     #[test]
     fn target_that_joins_has_the_whole_grace_however_long_the_leader_has_led() {
-        let (mut absences, hour, none) = (Absences::default(), Duration::from_secs(3600), RoaringBitmap::new());
+        let (mut absences, hour, none) =
+            (Absences::default(), Duration::from_secs(3600), RoaringBitmap::new());
         absences.update(RoaringBitmap::from([0]), Duration::ZERO);
         assert_eq!(absences.gone(&RoaringBitmap::from([0]), &none, Duration::ZERO), none);
         let all = RoaringBitmap::from([0, 1]);
         assert_eq!(absences.gone(&all, &none, hour), none, "its presence is not recorded yet");
         assert_eq!(absences.gone(&all, &none, hour + GRACE), none);
         let late = hour + GRACE + MOMENT;
-        assert_eq!(absences.gone(&all, &none, late), RoaringBitmap::from([1]), "it never connected");
+        assert_eq!(
+            absences.gone(&all, &none, late),
+            RoaringBitmap::from([1]),
+            "it never connected"
+        );
         absences.update(RoaringBitmap::from([1]), late);
         assert_eq!(absences.gone(&all, &none, late + GRACE), none);
         assert_eq!(absences.gone(&all, &none, late + GRACE + MOMENT), RoaringBitmap::from([0]));
-        assert_eq!(absences.gone(&RoaringBitmap::from([1]), &none, late + hour), none, "the other one was removed");
+        assert_eq!(
+            absences.gone(&RoaringBitmap::from([1]), &none, late + hour),
+            none,
+            "the other one was removed"
+        );
     }
 
     #[test]
     fn lost_target_is_not_walked_again_and_has_the_whole_grace_once_it_was_back() {
-        let (mut absences, none, all) = (Absences::default(), RoaringBitmap::new(), RoaringBitmap::from([0, 1]));
+        let (mut absences, none, all) =
+            (Absences::default(), RoaringBitmap::new(), RoaringBitmap::from([0, 1]));
         absences.update(all.clone(), Duration::ZERO);
         absences.update(RoaringBitmap::from([0]), Duration::ZERO);
         let lost = absences.gone(&all, &none, GRACE + MOMENT);

@@ -5,7 +5,9 @@ use std::time::Duration;
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::supervision::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError};
+use crate::supervision::{
+    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+};
 use swell_model::{
     certificate::{CERTIFICATES_MAX, CertificateAction, HostCertificate, OrderStep},
     interfaces::CertificateOrders,
@@ -19,7 +21,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 pub(crate) struct CertificatesTask {
     /// Runs beside the actor, which must be able to end at once.
     running: Option<AbortOnDropHandle<CertificateAction>>,
-    /// A result that state does not have yet. Authorities limit how often they issue the same certificate.
+    /// A result that state does not have yet. Authorities limit how often they issue the same
+    /// certificate.
     unrecorded: Option<CertificateAction>,
 }
 
@@ -39,10 +42,12 @@ impl PeriodicTask for CertificatesTask {
             self.unrecorded = None;
         }
         if let (None, Some(orders)) = (&self.running, &context.certificates) {
-            let all: Vec<HostCertificate> = context.node.view().scan(&Scan::all(), CERTIFICATES_MAX)?;
+            let all: Vec<HostCertificate> =
+                context.node.view().scan(&Scan::all(), CERTIFICATES_MAX)?;
             let first = all.iter().min_by_key(|certificate| certificate.due_at());
-            let step =
-                first.and_then(|certificate| Some(take(&**orders, certificate, certificate.step(context.node.now())?, &all)));
+            let step = first.and_then(|certificate| {
+                Some(take(&**orders, certificate, certificate.step(context.node.now())?, &all))
+            });
             self.running = step.map(|step| AbortOnDropHandle::new(tokio::spawn(step)));
         }
         Ok(CHECK_EVERY)
@@ -56,19 +61,25 @@ fn take(
     step: OrderStep<'_>,
     all: &[HostCertificate],
 ) -> BoxFuture<'static, CertificateAction> {
-    let (host, revision, authority) = (certificate.host.clone(), certificate.revision, &certificate.settings.authority);
+    let (host, revision, authority) =
+        (certificate.host.clone(), certificate.revision, &certificate.settings.authority);
     match step {
         OrderStep::Register => {
             let shared = certificate.shared_account(all).cloned();
-            let account = shared.map_or_else(|| orders.register(authority), |account| std::future::ready(Ok(account)).boxed());
+            let account = shared.map_or_else(
+                || orders.register(authority),
+                |account| std::future::ready(Ok(account)).boxed(),
+            );
             Box::pin(account.map(move |account| match account {
                 Ok(account) => CertificateAction::SetAccount { host, revision, account },
                 Err(error) => CertificateAction::Fail { host, revision, error },
             }))
         }
-        OrderStep::Order(account) => Box::pin(orders.order(&host, account, authority).map(move |issued| match issued {
-            Ok(issued) => CertificateAction::Issue { host, revision, issued },
-            Err(error) => CertificateAction::Fail { host, revision, error },
-        })),
+        OrderStep::Order(account) => {
+            Box::pin(orders.order(&host, account, authority).map(move |issued| match issued {
+                Ok(issued) => CertificateAction::Issue { host, revision, issued },
+                Err(error) => CertificateAction::Fail { host, revision, error },
+            }))
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Why the session of an agent or gateway ended, as the server's log says it. Knows nothing of how sessions end.
+//! Why the session of an agent or gateway ended, as the server's log says it. Knows nothing of how
+//! sessions end.
 
 /// The event that ended a session. After most of them the agent or gateway connects again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

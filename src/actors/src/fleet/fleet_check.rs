@@ -1,6 +1,7 @@
-//! Looks around for the leader every second: takes back what silent servers had recorded of their agents, declares targets lost and forgets
-//! gateways that have been gone for too long, and confirms a clock that is ahead steadily. Runs beside the leader, so that no actor waits
-//! for what this proposes.
+//! Looks around for the leader every second: takes back what silent servers had recorded of their
+//! agents, declares targets lost and forgets gateways that have been gone for too long, and
+//! confirms a clock that is ahead steadily. Runs beside the leader, so that no actor waits for what
+//! this proposes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,14 +22,16 @@ use swell_model::{
     tables::{ReadTables, TablesError},
 };
 
-/// Between two checks. `awake_clock`, which each of them reads, counts at most 5 seconds between two readings: with a longer time, targets
-/// would be lost later and rollouts watched for longer than they should.
+/// Between two checks. `awake_clock`, which each of them reads, counts at most 5 seconds between
+/// two readings: with a longer time, targets would be lost later and rollouts watched for longer
+/// than they should.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the leader asks whether its clock may be adopted although it is ahead.
 const CONFIRM_EVERY: Duration = Duration::from_secs(60);
 
-/// Time after which the agents of a silent server no longer count as connected to it. Their own grace begins then.
+/// Time after which the agents of a silent server no longer count as connected to it. Their own
+/// grace begins then.
 const SERVER_GRACE: Duration = Duration::from_secs(10);
 
 /// Checks the fleet and the clock, again and again.
@@ -69,37 +72,54 @@ impl FleetCheck {
         self.confirm_time().await
     }
 
-    /// Disconnects the targets of servers that are dead, cut off or removed. One that comes back records its own again.
+    /// Disconnects the targets of servers that are dead, cut off or removed. One that comes back
+    /// records its own again.
     async fn clear_silent_servers(&mut self) {
-        let (mut recorded, answering) =
-            (self.context.projections().presence.by_server().clone(), self.sessions.answering_servers());
+        let (mut recorded, answering) = (
+            self.context.projections().presence.by_server().clone(),
+            self.sessions.answering_servers(),
+        );
         recorded.retain(|server, _| *server != self.server && !answering.contains(server));
         let overdue = self.silent.overdue(recorded.keys().copied(), awake_clock::now());
         recorded.retain(|server, _| overdue.contains(server));
         for (server, disconnected) in recorded {
-            let action = FleetAction::RecordPresence { server, connected: RoaringBitmap::new(), disconnected };
+            let action = FleetAction::RecordPresence {
+                server,
+                connected: RoaringBitmap::new(),
+                disconnected,
+            };
             match self.context.propose("leader", action).await {
-                Ok(_) => tracing::warn!(server, "server is silent, its agents no longer count as connected to it"),
-                Err(error) => tracing::warn!(server, %error, "failed to disconnect the agents of a silent server, trying again"),
+                Ok(_) => tracing::warn!(
+                    server,
+                    "server is silent, its agents no longer count as connected to it"
+                ),
+                Err(error) => {
+                    tracing::warn!(server, %error, "failed to disconnect the agents of a silent server, trying again")
+                }
             }
         }
     }
 
     async fn forget_gateways(&self) -> Result<(), TablesError> {
         let sessions = self.sessions.clone();
-        let gateways = blocking(move || sessions.departed_gateways()).await.transpose()?.unwrap_or_default();
+        let gateways =
+            blocking(move || sessions.departed_gateways()).await.transpose()?.unwrap_or_default();
         if !gateways.is_empty()
-            && let Err(error) = self.context.propose("leader", FleetAction::ForgetGateways { gateways }).await
+            && let Err(error) =
+                self.context.propose("leader", FleetAction::ForgetGateways { gateways }).await
         {
             tracing::warn!(%error, "failed to forget gateways that are gone, trying again");
         }
         Ok(())
     }
 
-    /// Declares those targets lost that have been gone for longer than the grace. What fails is tried again the next time.
+    /// Declares those targets lost that have been gone for longer than the grace. What fails is
+    /// tried again the next time.
     async fn declare_lost(&mut self) -> Result<(), TablesError> {
         let (context, removed) = (Arc::clone(&self.context), self.removed.clone());
-        let Some(gone) = blocking(move || gone_targets(&context, removed)).await else { return Ok(()) };
+        let Some(gone) = blocking(move || gone_targets(&context, removed)).await else {
+            return Ok(());
+        };
         let (targets, removed) = gone?;
         self.removed = removed;
         if targets.is_empty() {
@@ -108,15 +128,20 @@ impl FleetCheck {
         let count = targets.len();
         match self.context.propose("leader", FleetAction::DeclareLost { targets }).await {
             Ok(_) => tracing::info!(count, "targets declared lost"),
-            Err(error) => tracing::warn!(count, %error, "failed to declare targets lost, trying again"),
+            Err(error) => {
+                tracing::warn!(count, %error, "failed to declare targets lost, trying again")
+            }
         }
         Ok(())
     }
 
-    /// Confirms the wall clock once it has been ahead of the adopted time by the same length for long enough, and warns until then.
+    /// Confirms the wall clock once it has been ahead of the adopted time by the same length for
+    /// long enough, and warns until then.
     async fn confirm_time(&mut self) -> Result<(), TablesError> {
         let cluster = Cluster::load(&self.context.node.view())?;
-        if cluster.clock.disagreement.is_none() || self.time_asked.is_some_and(|asked| asked.elapsed() < CONFIRM_EVERY) {
+        if cluster.clock.disagreement.is_none()
+            || self.time_asked.is_some_and(|asked| asked.elapsed() < CONFIRM_EVERY)
+        {
             return Ok(());
         }
         self.time_asked = Some(Instant::now());
@@ -139,25 +164,32 @@ struct SilentServers(BTreeMap<u64, Duration>);
 impl SilentServers {
     /// Those of the servers that are `silent` now whose grace is over. It begins anew for them.
     fn overdue(&mut self, silent: impl IntoIterator<Item = u64>, now: Duration) -> BTreeSet<u64> {
-        let since = silent.into_iter().map(|server| (server, self.0.get(&server).copied().unwrap_or(now)));
-        let (overdue, waiting): (BTreeMap<_, _>, _) = since.partition(|(_, since)| now.saturating_sub(*since) >= SERVER_GRACE);
+        let since =
+            silent.into_iter().map(|server| (server, self.0.get(&server).copied().unwrap_or(now)));
+        let (overdue, waiting): (BTreeMap<_, _>, _) =
+            since.partition(|(_, since)| now.saturating_sub(*since) >= SERVER_GRACE);
         self.0 = waiting;
         overdue.into_keys().collect()
     }
 }
 
-/// The targets that have been gone for longer than the grace and are not declared lost, and those that are `removed` by now. Blocking.
-fn gone_targets(context: &LeaderContext, removed: RoaringBitmap) -> Result<(RoaringBitmap, RoaringBitmap), TablesError> {
+/// The targets that have been gone for longer than the grace and are not declared lost, and those
+/// that are `removed` by now. Blocking.
+fn gone_targets(
+    context: &LeaderContext,
+    removed: RoaringBitmap,
+) -> Result<(RoaringBitmap, RoaringBitmap), TablesError> {
     let view = context.node.view();
     let cluster = Cluster::load(&view)?;
     let mut known = RoaringBitmap::new();
     known.insert_range(0..cluster.next_target);
-    let gone = context.absence_clock.gone(&(known - &removed), context.projections().presence.lost());
+    let gone =
+        context.absence_clock.gone(&(known - &removed), context.projections().presence.lost());
     without_removed(&view, gone, removed)
 }
 
-/// `targets` without those that were removed, and all that are known to be. Each number is looked for once: it never returns. Reads one
-/// record for each chunk of targets.
+/// `targets` without those that were removed, and all that are known to be. Each number is looked
+/// for once: it never returns. Reads one record for each chunk of targets.
 fn without_removed<T: ReadTables>(
     tables: &T,
     targets: RoaringBitmap,
@@ -182,7 +214,8 @@ mod tests {
         world.ok(FleetAction::Cordon { name: name("web-1"), why: "sold".into() });
         world.ok(FleetAction::Remove { name: name("web-1") });
         let gone = RoaringBitmap::from([0, 1]);
-        let (targets, removed) = without_removed(&world.tables, gone.clone(), RoaringBitmap::new()).unwrap();
+        let (targets, removed) =
+            without_removed(&world.tables, gone.clone(), RoaringBitmap::new()).unwrap();
         assert_eq!((&targets, &removed), (&RoaringBitmap::from([0]), &RoaringBitmap::from([1])));
         // It would be found if it was looked for.
         assert_eq!(without_removed(&with_all, gone, removed).unwrap().0, targets);
@@ -192,7 +225,10 @@ mod tests {
     fn targets_that_are_gone_are_looked_for_by_chunk() {
         let (world, _) = World::with_fleet(50, FILE);
         let (tables, gone) = (CountedReads::new(&world.tables), (0..50).collect::<RoaringBitmap>());
-        assert_eq!(without_removed(&tables, gone.clone(), RoaringBitmap::new()).unwrap(), (gone, RoaringBitmap::new()));
+        assert_eq!(
+            without_removed(&tables, gone.clone(), RoaringBitmap::new()).unwrap(),
+            (gone, RoaringBitmap::new())
+        );
         assert_eq!(tables.reads(), 1);
     }
 

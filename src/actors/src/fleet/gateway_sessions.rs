@@ -1,5 +1,5 @@
-//! The gateways connected to this server: publishes routes to them, keeps their measurements, and says which routes the gateways of all
-//! servers have applied. Knows nothing of agents.
+//! The gateways connected to this server: publishes routes to them, keeps their measurements, and
+//! says which routes the gateways of all servers have applied. Knows nothing of agents.
 
 mod applied_routes;
 mod known;
@@ -50,16 +50,16 @@ use measured::Measured;
 /// The most gateways of one server: each is compared with every change of routes that it serves.
 const GATEWAYS_MAX: usize = 1024;
 
-/// The least time between two updates of the routes, and the most items of the change feed in one. Each update wakes a thread, which takes
-/// longer than a small batch does.
+/// The least time between two updates of the routes, and the most items of the change feed in one.
+/// Each update wakes a thread, which takes longer than a small batch does.
 const FOLLOW_EVERY: Duration = Duration::from_millis(5);
 const FEED_ITEMS_MAX: usize = 256;
 
 /// The least time between two updates of one gateway: what changes meanwhile is sent as one update.
 const UPDATE_EVERY: Duration = Duration::from_millis(10);
 
-/// The same, as a multiple of what comparing took: services with thousands of instances change many times a second while a wave goes on,
-/// and take some milliseconds for each gateway.
+/// The same, as a multiple of what comparing took: services with thousands of instances change many
+/// times a second while a wave goes on, and take some milliseconds for each gateway.
 const UPDATE_EVERY_COMPARISONS: u32 = 50;
 
 /// However long comparing takes, a gateway waits no longer for what changed.
@@ -78,7 +78,8 @@ const EXPIRY_EVERY: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Millis = Millis::from_secs(5);
 
 /// The other reason for which a gateway is ahead, for the server's log.
-const OTHER_CLUSTER: &str = "if the gateway served another cluster before, stop it and delete its saved routes";
+const OTHER_CLUSTER: &str =
+    "if the gateway served another cluster before, stop it and delete its saved routes";
 
 /// Serves gateways' sessions, from routes that a task of its own keeps up to date. Cheap to clone.
 #[derive(Clone)]
@@ -87,7 +88,8 @@ pub(crate) struct GatewaySessions(Arc<Shared>);
 struct Shared {
     /// `None` before the first view of state.
     routes: RwLock<Option<Routes>>,
-    /// State version of `routes`; the default before the first view. Who waits for a change of it is woken only when routes change.
+    /// State version of `routes`; the default before the first view. Who waits for a change of it
+    /// is woken only when routes change.
     published: watch::Sender<StateVersion>,
     gateways: Mutex<AppliedRoutes>,
     measured: Mutex<Measured>,
@@ -126,7 +128,8 @@ impl GatewaySessions {
         self.0.measured().trial(key, awake_clock::now())
     }
 
-    /// The requests of the last minute at the gateways of this server: of `pipeline`, or of all pipelines.
+    /// The requests of the last minute at the gateways of this server: of `pipeline`, or of all
+    /// pipelines.
     pub fn recent_traffic(&self, pipeline: Option<&PipelineName>) -> RecentTotals {
         self.0.measured().recent(pipeline, awake_clock::now())
     }
@@ -141,16 +144,23 @@ impl GatewaySessions {
         self.0.gateways().renew_grace(awake_clock::now());
     }
 
-    /// Registered gateways that have had no session for their grace, as many as one command takes. Blocking.
+    /// Registered gateways that have had no session for their grace, as many as one command takes.
+    /// Blocking.
     pub fn departed(&self, view: &View) -> Result<Vec<GatewayId>, TablesError> {
         let followed = self.0.published.borrow().index;
         let known = self.0.gateways().known(awake_clock::now());
-        let noted = known::registered(view)?.into_iter().filter(|gateway| gateway.revision <= followed);
-        Ok(noted.map(|gateway| gateway.id).filter(|id| !known.contains(id)).take(GATEWAYS_MAX).collect())
+        let noted =
+            known::registered(view)?.into_iter().filter(|gateway| gateway.revision <= followed);
+        Ok(noted
+            .map(|gateway| gateway.id)
+            .filter(|id| !known.contains(id))
+            .take(GATEWAYS_MAX)
+            .collect())
     }
 
-    /// The log index up to which every gateway obeys routes, those within their grace among them; `None` without any. An index without
-    /// a change of routes counts as obeyed with the one before it.
+    /// The log index up to which every gateway obeys routes, those within their grace among them;
+    /// `None` without any. An index without a change of routes counts as obeyed with the one before
+    /// it.
     pub fn applied_routes(&self) -> watch::Receiver<Option<u64>> {
         self.0.applied_routes.subscribe()
     }
@@ -180,14 +190,20 @@ impl GatewaySessions {
     }
 
     /// Serves a gateway until its session ends.
-    pub async fn serve(&self, node: &Node, hello: GatewayHello, link: &mut Link<GatewayToServer, ServerToGateway>) {
+    pub async fn serve(
+        &self,
+        node: &Node,
+        hello: GatewayHello,
+        link: &mut Link<GatewayToServer, ServerToGateway>,
+    ) {
         if let Err(server) = check_version(hello.version) {
             tracing::warn!(gateway = %hello.name, version = hello.version, "gateway refused, it speaks another version");
             send(link, ServerToGateway::Refused(Refusal::Version { server })).await.ok();
             return;
         }
-        if let Err(refusal) =
-            check_text("id", &hello.gateway.0).and(check_text("region", &hello.region)).and(check_text("zone", &hello.zone))
+        if let Err(refusal) = check_text("id", &hello.gateway.0)
+            .and(check_text("region", &hello.region))
+            .and(check_text("zone", &hello.zone))
         {
             tracing::warn!(gateway = %hello.name, ?refusal, "gateway refused");
             send(link, ServerToGateway::Refused(refusal)).await.ok();
@@ -205,7 +221,8 @@ impl GatewaySessions {
 }
 
 impl Shared {
-    /// Updates the routes by an item of the change feed. `view` shows that item, or a later state. Blocking.
+    /// Updates the routes by an item of the change feed. `view` shows that item, or a later state.
+    /// Blocking.
     fn follow(&self, item: FeedItem, view: &View) -> Result<(), TablesError> {
         self.note_registrations(&item)?;
         match item {
@@ -216,18 +233,22 @@ impl Shared {
             FeedItem::Applied(batch) => self.replace(|routes| {
                 let Some(mut routes) = routes else { return Ok(None) };
                 let cluster = routes.state_version().cluster;
-                let are_changed = !routes.update(&batch, view)?.is_empty() || routes.state_version().cluster != cluster;
+                let are_changed = !routes.update(&batch, view)?.is_empty()
+                    || routes.state_version().cluster != cluster;
                 Ok(Some((routes, are_changed)))
             }),
         }
     }
 
-    /// Waits for the gateways that were registered since the last item, at whichever server. Blocking.
+    /// Waits for the gateways that were registered since the last item, at whichever server.
+    /// Blocking.
     fn note_registrations(&self, item: &FeedItem) -> Result<(), TablesError> {
         let (followed, now) = (self.published.borrow().index, awake_clock::now());
         match item {
             FeedItem::StartOver(view) => {
-                for gateway in known::registered(view)?.iter().filter(|gateway| gateway.revision > followed) {
+                for gateway in
+                    known::registered(view)?.iter().filter(|gateway| gateway.revision > followed)
+                {
                     self.gateways().remember(&gateway.id, &gateway.name, now);
                 }
             }
@@ -242,8 +263,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Replaces the routes by those of a newer state and publishes them; `change` says whether they differ. After a panic or an error in it
-    /// there are none until the task starts over.
+    /// Replaces the routes by those of a newer state and publishes them; `change` says whether they
+    /// differ. After a panic or an error in it there are none until the task starts over.
     fn replace(
         &self,
         change: impl FnOnce(Option<Routes>) -> Result<Option<(Routes, bool)>, TablesError>,
@@ -276,11 +297,15 @@ impl Shared {
         let published = *self.published.borrow();
         let lowest = gateways.lowest(awake_clock::now());
         // Of a former generation of the cluster nothing counts.
-        let now = lowest.map(|lowest| if lowest.cluster == published.cluster { lowest.index } else { 0 });
-        // State that was not followed yet may have gateways of other servers, or from before a restart.
-        let may_have_more = published.index == 0 || self.peers.as_ref().is_some_and(|peers| !peers.others().is_empty());
+        let now =
+            lowest.map(|lowest| if lowest.cluster == published.cluster { lowest.index } else { 0 });
+        // State that was not followed yet may have gateways of other servers, or from before a
+        // restart.
+        let may_have_more = published.index == 0
+            || self.peers.as_ref().is_some_and(|peers| !peers.others().is_empty());
         let now = now.into_iter().chain(may_have_more.then_some(published.index)).min();
-        self.applied_routes.send_if_modified(|applied_routes| std::mem::replace(applied_routes, now) != now);
+        self.applied_routes
+            .send_if_modified(|applied_routes| std::mem::replace(applied_routes, now) != now);
     }
 }
 
@@ -296,7 +321,8 @@ impl Session {
         let number = {
             let published = *shared.published.borrow();
             let mut gateways = shared.gateways();
-            let number = (gateways.connected() < GATEWAYS_MAX).then(|| gateways.connect(&hello.gateway, &hello.name, held))?;
+            let number = (gateways.connected() < GATEWAYS_MAX)
+                .then(|| gateways.connect(&hello.gateway, &hello.name, held))?;
             if hello.state_version > published {
                 gateways.found_ahead(number);
             } else if held.is_none() {
@@ -310,7 +336,8 @@ impl Session {
         Some(Self { shared, number })
     }
 
-    /// Sends what changes and takes what the gateway says, until either side ends the session. The error says why it ended.
+    /// Sends what changes and takes what the gateway says, until either side ends the session. The
+    /// error says why it ended.
     async fn exchange_messages(
         &self,
         node: &Node,
@@ -318,7 +345,8 @@ impl Session {
         link: &mut Link<GatewayToServer, ServerToGateway>,
     ) -> Result<Infallible, DisconnectReason> {
         let mut pace = UpdatePace::new(self.shared.published.subscribe());
-        let (mut gateway, index_min) = (GatewayRoutes::new(hello), known::admit(node, hello).await?);
+        let (mut gateway, index_min) =
+            (GatewayRoutes::new(hello), known::admit(node, hello).await?);
         let mut heartbeat = interval(HEARTBEAT_EVERY.as_duration());
         let mut silent_at = Instant::now() + SILENCE_MAX.as_duration();
         let (began, mut reported) = (Instant::now(), None);
@@ -364,15 +392,23 @@ impl Session {
         pace: &mut UpdatePace,
         link: &mut Link<GatewayToServer, ServerToGateway>,
     ) -> Result<GatewayRoutes, DisconnectReason> {
-        let (gateway, step, took) = self.compare(gateway).await.ok_or(DisconnectReason::ComparisonFailed)?;
-        pace.next_update = Instant::now() + (UPDATE_EVERY_COMPARISONS * took).clamp(UPDATE_EVERY, UPDATE_WITHIN);
+        let (gateway, step, took) =
+            self.compare(gateway).await.ok_or(DisconnectReason::ComparisonFailed)?;
+        pace.next_update =
+            Instant::now() + (UPDATE_EVERY_COMPARISONS * took).clamp(UPDATE_EVERY, UPDATE_WITHIN);
         pace.behind_since = pace.behind_since.filter(|_| step == Step::Stale);
         match step {
             Step::Wait => self.note_progress(&gateway),
             Step::Stale => {
                 if let Some(refusal) = restored_state::refusal(node, gateway.sent()).await {
-                    tracing::warn!(?refusal, hint = restored_state::WAY_OUT, or = OTHER_CLUSTER, "gateway refused");
-                    // The session is too short for other servers to hear of it, and they must go on waiting too.
+                    tracing::warn!(
+                        ?refusal,
+                        hint = restored_state::WAY_OUT,
+                        or = OTHER_CLUSTER,
+                        "gateway refused"
+                    );
+                    // The session is too short for other servers to hear of it, and they must go on
+                    // waiting too.
                     known::register(node, hello).await?;
                     send(link, ServerToGateway::Refused(refusal)).await.ok();
                     return Err(DisconnectReason::AheadOfCluster);
@@ -412,7 +448,8 @@ impl Session {
                 gateway.start_over();
                 pace.compare_again_after(SNAPSHOT_EVERY);
             }
-            // A gateway has no say about services that it was not sent, such as those of other environments.
+            // A gateway has no say about services that it was not sent, such as those of other
+            // environments.
             GatewayToServer::Trials(mut reports) => {
                 reports.retain(|report| gateway.has_service(&report.service));
                 self.shared.measured().record_trials(self.number, reports, awake_clock::now());
@@ -427,7 +464,8 @@ impl Session {
         Ok(())
     }
 
-    /// Compares what the gateway holds with the routes, on a thread that may block, and says how long that took. `None` when that failed.
+    /// Compares what the gateway holds with the routes, on a thread that may block, and says how
+    /// long that took. `None` when that failed.
     async fn compare(&self, mut gateway: GatewayRoutes) -> Option<(GatewayRoutes, Step, Duration)> {
         let shared = Arc::clone(&self.shared);
         let compare = move || {
@@ -448,7 +486,11 @@ impl Session {
         if gateway.is_confirmed() {
             self.shared.gateways().confirmed(self.number, gateway.applied_routes());
         } else if gateway.is_compared() {
-            self.shared.gateways().advanced(self.number, gateway.applied_routes(), awake_clock::now());
+            self.shared.gateways().advanced(
+                self.number,
+                gateway.applied_routes(),
+                awake_clock::now(),
+            );
         }
         self.shared.publish_applied_routes();
     }
@@ -488,9 +530,14 @@ impl UpdatePace {
         self.published.changed().await.map_err(|_| DisconnectReason::ServerStopping)
     }
 
-    /// Compares again soon, since the routes of this server lag. Sends the gateway to another server when they do for long.
-    async fn wait_for_routes(&mut self, link: &mut Link<GatewayToServer, ServerToGateway>) -> Result<(), DisconnectReason> {
-        if self.behind_since.get_or_insert_with(Instant::now).elapsed() > SILENCE_MAX.as_duration() {
+    /// Compares again soon, since the routes of this server lag. Sends the gateway to another
+    /// server when they do for long.
+    async fn wait_for_routes(
+        &mut self,
+        link: &mut Link<GatewayToServer, ServerToGateway>,
+    ) -> Result<(), DisconnectReason> {
+        if self.behind_since.get_or_insert_with(Instant::now).elapsed() > SILENCE_MAX.as_duration()
+        {
             send(link, ServerToGateway::Busy { retry_after: RETRY_AFTER }).await.ok();
             return Err(DisconnectReason::ServerBehind);
         }
@@ -504,7 +551,10 @@ impl UpdatePace {
     }
 }
 
-async fn send(link: &mut Link<GatewayToServer, ServerToGateway>, message: ServerToGateway) -> Result<(), DisconnectReason> {
+async fn send(
+    link: &mut Link<GatewayToServer, ServerToGateway>,
+    message: ServerToGateway,
+) -> Result<(), DisconnectReason> {
     match timeout(SILENCE_MAX.as_duration(), link.outgoing.send(message)).await {
         Ok(Ok(())) => Ok(()),
         _ => Err(DisconnectReason::NotReading),

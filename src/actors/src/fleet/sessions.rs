@@ -1,5 +1,6 @@
-//! The agents connected to this server: desired state down, reports up. Each session is a small task; what they share is kept by tasks of
-//! their own. Knows nothing of gateways but which routes they obey.
+//! The agents connected to this server: desired state down, reports up. Each session is a small
+//! task; what they share is kept by tasks of their own. Knows nothing of gateways but which routes
+//! they obey.
 //!
 //! - `agent`: one session; `receiver`: its half that receives
 //! - `table`: all sessions, by target number
@@ -84,8 +85,14 @@ pub(crate) struct SessionTasks {
 }
 
 impl Sessions {
-    /// Starts what serves the sessions of server number `server`. The change feed is followed on `threads`, ahead of all sessions.
-    pub(crate) fn start(node: Node, server: u64, content: Arc<dyn ContentStore>, threads: &Threads) -> (Self, SessionTasks) {
+    /// Starts what serves the sessions of server number `server`. The change feed is followed on
+    /// `threads`, ahead of all sessions.
+    pub(crate) fn start(
+        node: Node,
+        server: u64,
+        content: Arc<dyn ContentStore>,
+        threads: &Threads,
+    ) -> (Self, SessionTasks) {
         let gateways = GatewaySessions::new(GATEWAY_GRACE, node.peers().cloned());
         Self::start_with(node, server, content, gateways, threads)
     }
@@ -130,7 +137,11 @@ impl Sessions {
         });
         let this = Self { agents, gateways: gateways.clone(), runners: Arc::clone(&runners) };
         let mut tasks = vec![
-            threads.enter(|| keep_running("assignments of runners", move || Arc::clone(&runners).follow_changes())),
+            threads.enter(|| {
+                keep_running("assignments of runners", move || {
+                    Arc::clone(&runners).follow_changes()
+                })
+            }),
             threads.enter(|| {
                 let node = node.clone();
                 keep_running("routes", move || gateways.clone().publish(node.clone()))
@@ -138,23 +149,28 @@ impl Sessions {
             threads.enter(|| {
                 let (node, sessions) = (node.clone(), Arc::clone(&sessions));
                 keep_running("fleet view", move || {
-                    let (node, sessions, view) = (node.clone(), Arc::clone(&sessions), Arc::clone(&view));
+                    let (node, sessions, view) =
+                        (node.clone(), Arc::clone(&sessions), Arc::clone(&view));
                     async move { view.follow(node, sessions).await }
                 })
             }),
             {
-                let (proposer, awaited_routes): (Arc<dyn Proposer>, _) = (Arc::new(node.clone()), awaited_routes.clone());
+                let (proposer, awaited_routes): (Arc<dyn Proposer>, _) =
+                    (Arc::new(node.clone()), awaited_routes.clone());
                 let sessions = Arc::clone(&sessions);
                 keep_running("reports", move || {
                     let (inbox, awaited_routes) = (Arc::clone(&inbox), awaited_routes.clone());
-                    let (proposer, content, sessions) = (Arc::clone(&proposer), Arc::clone(&content), Arc::clone(&sessions));
+                    let (proposer, content, sessions) =
+                        (Arc::clone(&proposer), Arc::clone(&content), Arc::clone(&sessions));
                     Reports { proposer, content, inbox, sessions, awaited_routes }.run()
                 })
             },
             keep_running("routed", move || awaited_routes.clone().run()),
             {
                 let (node, sessions) = (node.clone(), Arc::clone(&sessions));
-                keep_running("presence", move || recorder::record_presence(node.clone(), server, Arc::clone(&sessions)))
+                keep_running("presence", move || {
+                    recorder::record_presence(node.clone(), server, Arc::clone(&sessions))
+                })
             },
             {
                 let sessions = Arc::clone(&sessions);
@@ -162,8 +178,13 @@ impl Sessions {
             },
         ];
         if let Some(peers) = node.peers().cloned() {
-            tasks.push(threads.enter(|| keep_running("mesh", move || Arc::clone(&others).run(peers.clone()))));
-            tasks.push(threads.enter(|| keep_running("lease", move || lease::renew(node.clone(), renewed_lease.clone()))));
+            tasks
+                .push(threads.enter(|| {
+                    keep_running("mesh", move || Arc::clone(&others).run(peers.clone()))
+                }));
+            tasks.push(threads.enter(|| {
+                keep_running("lease", move || lease::renew(node.clone(), renewed_lease.clone()))
+            }));
         }
         (this, SessionTasks { _tasks: tasks })
     }
@@ -193,7 +214,8 @@ impl Sessions {
         self.gateways.departed(&self.agents.node.view())
     }
 
-    /// Records which agents are connected to this server, whose number is `server`, by now. Otherwise that is done once a second.
+    /// Records which agents are connected to this server, whose number is `server`, by now.
+    /// Otherwise that is done once a second.
     pub(crate) async fn record_presence(&self, server: u64) -> Result<(), PresenceError> {
         recorder::record_changes(&self.agents.node, server, &self.agents.sessions).await
     }
@@ -230,7 +252,10 @@ impl SessionSink for Sessions {
 
     fn fetch_totals(&self) -> FetchTotals {
         let (here, projections) = (self.agents.sessions.connected(), self.agents.view.read());
-        let fetching = projections.distribution.fetched_by_all().map(|(rollout, targets)| (rollout, targets & &here));
+        let fetching = projections
+            .distribution
+            .fetched_by_all()
+            .map(|(rollout, targets)| (rollout, targets & &here));
         self.agents.others.fetches.ledger().totals(fetching)
     }
 
@@ -238,7 +263,11 @@ impl SessionSink for Sessions {
         self.gateways.connected_ids()
     }
 
-    fn runner<'s>(&'s self, name: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {
+    fn runner<'s>(
+        &'s self,
+        name: RunnerName,
+        link: &'s mut Link<RunnerToServer, ServerToRunner>,
+    ) -> BoxFuture<'s, ()> {
         Box::pin(self.runners.serve(name, link))
     }
 
@@ -246,7 +275,11 @@ impl SessionSink for Sessions {
         self.runners.liveness.available()
     }
 
-    fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()> {
+    fn gateway<'s>(
+        &'s self,
+        hello: GatewayHello,
+        link: &'s mut Link<GatewayToServer, ServerToGateway>,
+    ) -> BoxFuture<'s, ()> {
         Box::pin(self.gateways.serve(&self.agents.node, hello, link))
     }
 }

@@ -1,8 +1,9 @@
-//! Moves what is due from state and from the event log into the archive, and merges its segments. Decides nothing: `model::archive::decide`
-//! says what, and how much at once.
+//! Moves what is due from state and from the event log into the archive, and merges its segments.
+//! Decides nothing: `model::archive::decide` says what, and how much at once.
 //!
-//! Each step writes an object to the content store, then proposes the command that names it. Whoever dies in between leaves an object that
-//! nobody names, which the content sweep deletes; whoever repeats a step that was applied changes nothing.
+//! Each step writes an object to the content store, then proposes the command that names it.
+//! Whoever dies in between leaves an object that nobody names, which the content sweep deletes;
+//! whoever repeats a step that was applied changes nothing.
 
 use std::{
     sync::Arc,
@@ -12,7 +13,8 @@ use std::{
 use futures::future::BoxFuture;
 
 use crate::supervision::{
-    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError, supervise::blocking,
+    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+    supervise::blocking,
 };
 use swell_artifacts::{
     segments::{
@@ -26,7 +28,10 @@ use swell_artifacts::{
 use swell_model::{
     archive::{
         Archivable, SealedEntry, SegmentSummary,
-        decide::{ArchiveSettings, EntryDecision, Merge, RecordStep, decide_entry, events_to_seal, next_merge, next_record_step},
+        decide::{
+            ArchiveSettings, EntryDecision, Merge, RecordStep, decide_entry, events_to_seal,
+            next_merge, next_record_step,
+        },
     },
     build::Build,
     cluster::Cluster,
@@ -42,10 +47,12 @@ use swell_raft::{EventStore, EventsError, Node, View};
 /// How often the archiver looks for something that is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Between two tries to seal events where a segment could not be filled, or this server lacks some of them.
+/// Between two tries to seal events where a segment could not be filled, or this server lacks some
+/// of them.
 const SEAL_AGAIN_AFTER: Duration = Duration::from_secs(600);
 
-/// Steps of one pass; what is left goes with the next, so that the actor ends in time when it is told to.
+/// Steps of one pass; what is left goes with the next, so that the actor ends in time when it is
+/// told to.
 const STEPS_A_PASS: usize = 16;
 
 /// How many events are read from the event log at once.
@@ -68,7 +75,8 @@ pub enum ArchiveError {
 }
 
 /// How commands are proposed: in the name and epoch of whoever runs the archiver.
-pub type Propose<'p> = &'p (dyn Fn(Action) -> BoxFuture<'p, Result<Outcome, ProposeError>> + Send + Sync);
+pub type Propose<'p> =
+    &'p (dyn Fn(Action) -> BoxFuture<'p, Result<Outcome, ProposeError>> + Send + Sync);
 
 /// State and events to be archived: a server's own.
 pub trait ArchiveSource: Send + Sync + 'static {
@@ -96,13 +104,18 @@ pub struct Archiver {
     settings: ArchiveSettings,
     /// When sealing events is tried again.
     seal_events_at: Option<Instant>,
-    /// The end of the gap at which the last try failed. If no server has filled it by the next try, the archive goes on after it.
+    /// The end of the gap at which the last try failed. If no server has filled it by the next try,
+    /// the archive goes on after it.
     gap_end: Option<EventSeq>,
 }
 
 impl Archiver {
     /// An archiver over the state and events of `source`.
-    pub fn new(source: Arc<dyn ArchiveSource>, content: Arc<dyn ContentStore>, settings: ArchiveSettings) -> Self {
+    pub fn new(
+        source: Arc<dyn ArchiveSource>,
+        content: Arc<dyn ContentStore>,
+        settings: ArchiveSettings,
+    ) -> Self {
         Self { source, content, settings, seal_events_at: None, gap_end: None }
     }
 
@@ -114,21 +127,28 @@ impl Archiver {
     /// Takes the next step; false: nothing is due.
     ///
     /// # Errors
-    /// When state, events or the content store fail, or the command is refused. Nothing is lost; try again later.
+    /// When state, events or the content store fail, or the command is refused. Nothing is lost;
+    /// try again later.
     pub async fn step(&mut self, propose: Propose<'_>) -> Result<bool, ArchiveError> {
-        Ok(self.seal_events(propose).await? || self.archive_records(propose).await? || self.merge(propose).await?)
+        Ok(self.seal_events(propose).await?
+            || self.archive_records(propose).await?
+            || self.merge(propose).await?)
     }
 
     async fn seal_events(&mut self, propose: Propose<'_>) -> Result<bool, ArchiveError> {
         if self.seal_events_at.is_some_and(|at| Instant::now() < at) {
             return Ok(false);
         }
-        let (view, events, settings, gap_end) = (self.source.view(), self.source.events(), self.settings, self.gap_end);
-        let sealed = blocking(move || due_events(&view, &events, &settings, gap_end)).await.ok_or(ArchiveError::Ending)?;
+        let (view, events, settings, gap_end) =
+            (self.source.view(), self.source.events(), self.settings, self.gap_end);
+        let sealed = blocking(move || due_events(&view, &events, &settings, gap_end))
+            .await
+            .ok_or(ArchiveError::Ending)?;
         if let Err(ArchiveError::Events(EventsError::Gone { resume_after, .. })) = &sealed {
             self.gap_end = Some(*resume_after);
         }
-        let sealed = sealed.inspect_err(|_| self.seal_events_at = Some(Instant::now() + SEAL_AGAIN_AFTER))?;
+        let sealed = sealed
+            .inspect_err(|_| self.seal_events_at = Some(Instant::now() + SEAL_AGAIN_AFTER))?;
         let (SealedEvents { sealed, up_to, head }, lost_up_to) = match sealed {
             Due::Sealed { events, lost_up_to } => (*events, lost_up_to),
             Due::Wait => {
@@ -139,14 +159,18 @@ impl Archiver {
         };
         let segment = self.store(sealed).await?;
         tracing::info!(%up_to, count = segment.count, bytes = segment.bytes, segment = %segment.digest, "events sealed");
-        propose(ClusterAction::ArchiveEvents { up_to, chain_head: head, segment, lost_up_to }.into()).await?;
+        propose(
+            ClusterAction::ArchiveEvents { up_to, chain_head: head, segment, lost_up_to }.into(),
+        )
+        .await?;
         swell_system::crash::point("archiver::events_forgotten");
         Ok(true)
     }
 
     async fn archive_records(&self, propose: Propose<'_>) -> Result<bool, ArchiveError> {
         let (view, settings) = (self.source.view(), self.settings);
-        let due = blocking(move || due_records(&view, &settings)).await.ok_or(ArchiveError::Ending)??;
+        let due =
+            blocking(move || due_records(&view, &settings)).await.ok_or(ArchiveError::Ending)??;
         let (entries, sealed) = match due {
             None => return Ok(false),
             Some(DueRecords::Postpone(action)) => {
@@ -167,11 +191,13 @@ impl Archiver {
         let merge = blocking(move || next_merge(&view)).await.ok_or(ArchiveError::Ending)??;
         let Some(Merge { kind, level, segments, is_index }) = merge else { return Ok(false) };
         let numbers = segments.iter().map(|segment| segment.number).collect();
-        let latest_first: Vec<_> = segments.into_iter().rev().map(|segment| segment.summary).collect();
+        let latest_first: Vec<_> =
+            segments.into_iter().rev().map(|segment| segment.summary).collect();
         let sealed = if is_index {
             list::write(latest_first)?
         } else {
-            let mut reader = SegmentReader::new(Arc::clone(&self.content), Limits::of_background_work());
+            let mut reader =
+                SegmentReader::new(Arc::clone(&self.content), Limits::of_background_work());
             records::merge(&mut reader, kind, &latest_first).await?
         };
         let into = self.store(sealed).await?;
@@ -185,7 +211,10 @@ impl Archiver {
     async fn store(&self, sealed: Sealed) -> Result<SegmentSummary, ArchiveError> {
         swell_system::crash::point("archiver::segment_written");
         let Sealed { summary, bytes } = sealed;
-        self.content.put(stream_of(bytes), Some(summary.digest)).await.map_err(SegmentError::from)?;
+        self.content
+            .put(stream_of(bytes), Some(summary.digest))
+            .await
+            .map_err(SegmentError::from)?;
         swell_system::crash::point("archiver::segment_stored");
         Ok(summary)
     }
@@ -202,7 +231,8 @@ enum Due {
     },
 }
 
-/// Seals the oldest events. A segment is one chain, so it ends before a gap, and begins after the one that ends at `gap_end`.
+/// Seals the oldest events. A segment is one chain, so it ends before a gap, and begins after the
+/// one that ends at `gap_end`.
 fn due_events(
     view: &View,
     events: &EventStore,
@@ -217,7 +247,9 @@ fn due_events(
         page => (cluster.events_archived_to, page?),
     };
     let Some(oldest) = page.first() else { return Ok(Due::Nothing) };
-    let Some(mut wanted) = events_to_seal(view, cluster.clock.now, oldest.at, settings)? else { return Ok(Due::Nothing) };
+    let Some(mut wanted) = events_to_seal(view, cluster.clock.now, oldest.at, settings)? else {
+        return Ok(Due::Nothing);
+    };
     let lost_up_to = (start != wanted.after).then_some(start);
     if lost_up_to.is_some() {
         tracing::warn!(after = %wanted.after, up_to = %start, "no server has these events, archiving those after them");
@@ -226,7 +258,9 @@ fn due_events(
     let (mut writer, mut cursor) = (EventsWriter::new(wanted.previous), start);
     'read: while writer.count() < wanted.count_max {
         let page = match events.range(cursor, EVENTS_READ) {
-            Err(EventsError::Gone { .. }) => return Ok(Due::Sealed { events: Box::new(writer.finish()?), lost_up_to }),
+            Err(EventsError::Gone { .. }) => {
+                return Ok(Due::Sealed { events: Box::new(writer.finish()?), lost_up_to });
+            }
             page => page?,
         };
         let Some(last) = page.last() else { break };
@@ -234,7 +268,11 @@ fn due_events(
         for event in &page {
             // What state does not show yet is not sealed either.
             let is_shown = event.seq <= cluster.last_event;
-            if !is_shown || event.at >= wanted.before || writer.count() >= wanted.count_max || writer.is_full() {
+            if !is_shown
+                || event.at >= wanted.before
+                || writer.count() >= wanted.count_max
+                || writer.is_full()
+            {
                 break 'read;
             }
             writer.push(event)?;
@@ -251,20 +289,29 @@ enum DueRecords {
     Sealed(Vec<SealedEntry>, Sealed),
 }
 
-fn due_records(view: &View, settings: &ArchiveSettings) -> Result<Option<DueRecords>, ArchiveError> {
+fn due_records(
+    view: &View,
+    settings: &ArchiveSettings,
+) -> Result<Option<DueRecords>, ArchiveError> {
     let cluster = Cluster::load(view)?;
     let now = cluster.clock.now;
     let (kind, due) = match next_record_step(view, now, settings)? {
         None => return Ok(None),
-        Some(RecordStep::Postpone(entries)) => return Ok(Some(DueRecords::Postpone(ArchiveAction::PostponeRecords { entries }))),
+        Some(RecordStep::Postpone(entries)) => {
+            return Ok(Some(DueRecords::Postpone(ArchiveAction::PostponeRecords { entries })));
+        }
         Some(RecordStep::Seal(kind, entries)) => (kind, entries),
     };
     let (mut entries, mut sealed) = (Vec::new(), Vec::new());
     for entry in due {
-        let EntryDecision::Archive { revision } = decide_entry(view, &entry, now)? else { continue };
+        let EntryDecision::Archive { revision } = decide_entry(view, &entry, now)? else {
+            continue;
+        };
         let Some(record) = record(view, &entry.what)? else { continue };
         // A build that was retried may be due twice.
-        if !sealed.iter().any(|other: &ArchivedRecord| (&other.pipeline, other.number) == (&record.pipeline, record.number)) {
+        if !sealed.iter().any(|other: &ArchivedRecord| {
+            (&other.pipeline, other.number) == (&record.pipeline, record.number)
+        }) {
             sealed.push(record);
         }
         entries.push(SealedEntry { entry, revision });
@@ -277,18 +324,36 @@ fn record(view: &View, what: &Archivable) -> Result<Option<ArchivedRecord>, Arch
     Ok(match what {
         Archivable::Build(id) => {
             let build: Option<Build> = view.get(&key(id.0))?;
-            build.map(|build| ArchivedRecord::new(build.pipeline.clone(), id.0, build.created_at, &build)).transpose()?
+            build
+                .map(|build| {
+                    ArchivedRecord::new(build.pipeline.clone(), id.0, build.created_at, &build)
+                })
+                .transpose()?
         }
         Archivable::Rollout(id) => {
             let rollout = Rollout::load(view, *id)?;
             rollout
-                .map(|rollout| ArchivedRecord::new(rollout.pipeline.clone(), id.0, rollout.created_at, &rollout))
+                .map(|rollout| {
+                    ArchivedRecord::new(
+                        rollout.pipeline.clone(),
+                        id.0,
+                        rollout.created_at,
+                        &rollout,
+                    )
+                })
                 .transpose()?
         }
         Archivable::Release(id) => {
             let release: Option<Release> = view.get(&release_key(id))?;
             release
-                .map(|release| ArchivedRecord::new(id.pipeline.clone(), id.number, release.created_at, &release))
+                .map(|release| {
+                    ArchivedRecord::new(
+                        id.pipeline.clone(),
+                        id.number,
+                        release.created_at,
+                        &release,
+                    )
+                })
                 .transpose()?
         }
     })
@@ -299,7 +364,8 @@ impl PeriodicTask for Archiver {
     const FIRST_AFTER: Duration = Duration::ZERO;
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
-        let propose = |action: Action| -> BoxFuture<'_, _> { Box::pin(context.propose(Self::NAME, action)) };
+        let propose =
+            |action: Action| -> BoxFuture<'_, _> { Box::pin(context.propose(Self::NAME, action)) };
         for _ in 0..STEPS_A_PASS {
             match self.step(&propose).await {
                 Ok(true) => {}

@@ -1,4 +1,5 @@
-//! Cleans up after pipelines and repositories that were removed or renamed. What each step deletes or moves is the model's to say.
+//! Cleans up after pipelines and repositories that were removed or renamed. What each step deletes
+//! or moves is the model's to say.
 
 use std::time::Duration;
 
@@ -46,13 +47,15 @@ impl Reconciler for CleanupReconciler {
             context.propose(Self::NAME, ClusterAction::CleanUp { subject }).await?;
             pause = Duration::ZERO;
         }
-        // Artifacts that the steps let expire go now: the pipeline may have been removed to free the disk.
+        // Artifacts that the steps let expire go now: the pipeline may have been removed to free
+        // the disk.
         RetentionTask.run(context).await?;
         Ok(Requeue::After(pause))
     }
 }
 
-/// Returns whether the cache is gone. A refresh removes that of a repository which state does not have.
+/// Returns whether the cache is gone. A refresh removes that of a repository which state does not
+/// have.
 async fn remove_cache(context: &LeaderContext, name: &RepositoryName) -> bool {
     match context.repositories.refresh(name).await {
         Ok(_) | Err(GitError::NoRepository { .. }) => true,

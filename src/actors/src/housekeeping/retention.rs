@@ -1,4 +1,5 @@
-//! Deletes artifacts that the retention of their pipelines no longer keeps. Which those are is the model's to say.
+//! Deletes artifacts that the retention of their pipelines no longer keeps. Which those are is the
+//! model's to say.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,7 +7,9 @@ use futures::future::BoxFuture;
 
 use crate::{
     housekeeping::archiver::Propose,
-    supervision::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError},
+    supervision::{
+        leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+    },
 };
 use swell_artifacts::store::{ContentStore, StoreError};
 use swell_model::{
@@ -23,7 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(600);
 /// Artifacts deleted by one command.
 pub(crate) const DELETED_AT_ONCE: usize = 50;
 
-/// Commands of one pass; what is left goes with the next, so that the actor ends in time when it is told to.
+/// Commands of one pass; what is left goes with the next, so that the actor ends in time when it is
+/// told to.
 const COMMANDS_A_PASS: usize = 16;
 
 /// Applies the retention of all pipelines.
@@ -34,7 +38,8 @@ impl PeriodicTask for RetentionTask {
     const FIRST_AFTER: Duration = Duration::ZERO;
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
-        let propose = |action: Action| -> BoxFuture<'_, _> { Box::pin(context.propose(Self::NAME, action)) };
+        let propose =
+            |action: Action| -> BoxFuture<'_, _> { Box::pin(context.propose(Self::NAME, action)) };
         for _ in 0..COMMANDS_A_PASS {
             if !delete_expired(&context.node, &context.content, &propose).await? {
                 return Ok(POLL_INTERVAL);
@@ -45,7 +50,11 @@ impl PeriodicTask for RetentionTask {
 }
 
 /// Deletes some artifacts that have expired. Returns whether more may have.
-async fn delete_expired(node: &Node, content: &Arc<dyn ContentStore>, propose: Propose<'_>) -> Result<bool, ReconcileError> {
+async fn delete_expired(
+    node: &Node,
+    content: &Arc<dyn ContentStore>,
+    propose: Propose<'_>,
+) -> Result<bool, ReconcileError> {
     let digests = {
         let view = node.view();
         let now = Cluster::load(&view)?.clock.now;
@@ -56,7 +65,8 @@ async fn delete_expired(node: &Node, content: &Arc<dyn ContentStore>, propose: P
     Ok(may_be_more)
 }
 
-/// Deletes artifacts from state, and then the bytes of those that went: a retention that was raised keeps some.
+/// Deletes artifacts from state, and then the bytes of those that went: a retention that was raised
+/// keeps some.
 pub(crate) async fn delete_artifacts(
     node: &Node,
     digests: Vec<Digest>,
@@ -75,7 +85,9 @@ pub(crate) async fn delete_artifacts(
         match content.delete(*digest).await {
             // The artifacts of a removed pipeline may be too young. The sweep takes them.
             Ok(_) | Err(StoreError::Leased { .. }) => {}
-            Err(error) => tracing::warn!(%digest, %error, "failed to delete an artifact, leaving it to the sweep"),
+            Err(error) => {
+                tracing::warn!(%digest, %error, "failed to delete an artifact, leaving it to the sweep")
+            }
         }
     }
     Ok(())
@@ -106,8 +118,13 @@ mod tests {
         let node = Node::start(Options::new(dir.join("raft"), 1)).await.unwrap();
         let leads = async { node.leadership().wait_for(|now| now.is_leader).await.map(drop) };
         tokio::time::timeout(Duration::from_secs(20), leads).await.unwrap().unwrap();
-        let options = EmbeddedOptions { lease: Millis(0), tombstone: Millis(0), ..EmbeddedOptions::default() };
-        let content: Arc<dyn ContentStore> = Arc::new(Embedded::open(dir.join("content"), options).await.unwrap());
+        let options = EmbeddedOptions {
+            lease: Millis(0),
+            tombstone: Millis(0),
+            ..EmbeddedOptions::default()
+        };
+        let content: Arc<dyn ContentStore> =
+            Arc::new(Embedded::open(dir.join("content"), options).await.unwrap());
         let create = PipelineAction::Create {
             name: name("shop"),
             source: Source::Remote("https://git.example/shop".into()),
@@ -120,8 +137,14 @@ mod tests {
         for number in 0..count {
             let stored = content.put(stream_of(vec![number]), None).await.unwrap();
             let (digest, size) = (stored.digest, ByteSize(1));
-            let artifact =
-                StoredArtifact { digest, size, unpacked_size: size, manifest: digest, lost_manifest: None, provenance: None };
+            let artifact = StoredArtifact {
+                digest,
+                size,
+                unpacked_size: size,
+                manifest: digest,
+                lost_manifest: None,
+                provenance: None,
+            };
             let file = Box::new(PipelineFile::parse(FILE).unwrap());
             let import = BuildAction::ImportArtifact {
                 pipeline: name("shop"),
@@ -142,8 +165,15 @@ mod tests {
         let propose = |action: Action| -> BoxFuture<'_, _> {
             Box::pin(node.propose(Proposal::new(action, Principal::system("retention"))))
         };
-        let expired = || expired_artifacts(&node.view(), Cluster::load(&node.view()).unwrap().clock.now, 99).unwrap().len();
-        let edit = PipelineEdit { retention_age: Some(Millis::from_secs(86_400)), ..PipelineEdit::default() };
+        let expired = || {
+            expired_artifacts(&node.view(), Cluster::load(&node.view()).unwrap().clock.now, 99)
+                .unwrap()
+                .len()
+        };
+        let edit = PipelineEdit {
+            retention_age: Some(Millis::from_secs(86_400)),
+            ..PipelineEdit::default()
+        };
         apply(&node, PipelineAction::Edit { name: name("shop"), edit }.into()).await;
         assert_eq!(expired(), 2);
         assert!(!delete_expired(&node, &content, &propose).await.unwrap());

@@ -1,5 +1,5 @@
-//! Deletes content that no record of state names any more: what refused pushes, canceled builds and expired artifacts left in a server's
-//! store. What a record is and names is the model's to say.
+//! Deletes content that no record of state names any more: what refused pushes, canceled builds and
+//! expired artifacts left in a server's store. What a record is and names is the model's to say.
 
 use std::{
     collections::BTreeSet,
@@ -7,7 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::supervision::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError};
+use crate::supervision::{
+    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+};
 use swell_artifacts::{
     cache::objects::{MAGIC, objects_of, size_if_begins_with},
     segments::{Limits, SegmentError, SegmentReader, list},
@@ -30,10 +32,12 @@ use swell_raft::{Node, View};
 /// How often the task looks whether a sweep is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long unnamed content is kept: longer than a build or push takes from storing content to naming it.
+/// How long unnamed content is kept: longer than a build or push takes from storing content to
+/// naming it.
 const UNNAMED_KEPT: Millis = Millis::from_secs(24 * 3600);
 
-/// So many digests are compared with state at once: more than a large store has, since all of state is read each time. 132 MiB of memory.
+/// So many digests are compared with state at once: more than a large store has, since all of state
+/// is read each time. 132 MiB of memory.
 const AT_ONCE: usize = 4 << 20;
 const PAGE: usize = 10_000;
 
@@ -46,14 +50,17 @@ pub(crate) struct SweepTask {
 
 impl PeriodicTask for SweepTask {
     const NAME: &'static str = "sweep";
-    /// Also after a sweep that failed. Not at once: interrupted work may be about to name its content.
+    /// Also after a sweep that failed. Not at once: interrupted work may be about to name its
+    /// content.
     const FIRST_AFTER: Duration = Duration::from_secs(3600);
 
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
         let caches = CacheTotals::load(&context.node.view())?;
         let forgotten = caches.saved_bytes.saturating_sub(caches.bytes);
         let level = Cluster::load(&context.node.view())?.content_level;
-        let interval = |then| sweep_interval(level, forgotten.saturating_sub(then), caches.bytes).as_duration();
+        let interval = |then| {
+            sweep_interval(level, forgotten.saturating_sub(then), caches.bytes).as_duration()
+        };
         if self.last.is_some_and(|(at, then)| at.elapsed() < interval(then)) {
             return Ok(POLL_INTERVAL);
         }
@@ -64,7 +71,8 @@ impl PeriodicTask for SweepTask {
             Err(error) => {
                 tracing::warn!(%error, retry_in_s = Self::FIRST_AFTER.as_secs(), "failed to delete unreferenced content");
                 let why = format!("failed to delete unreferenced content: {error}");
-                // What lasts is a segment that cannot be read. Under the cluster it would hide the failures of other actors.
+                // What lasts is a segment that cannot be read. Under the cluster it would hide the
+                // failures of other actors.
                 context.task_failures.count(Self::NAME, Subject::Archive, why);
                 return Ok(Self::FIRST_AFTER);
             }
@@ -96,12 +104,16 @@ pub(crate) enum SweepError {
     Ending(#[from] tokio::task::JoinError),
 }
 
-/// Deletes what no record names and nobody put or leased within `unused_for`, which must be longer than anyone takes from storing content
-/// to naming it. Returns how many objects went.
+/// Deletes what no record names and nobody put or leased within `unused_for`, which must be longer
+/// than anyone takes from storing content to naming it. Returns how many objects went.
 ///
 /// # Errors
 /// Where this server does not lead, or its store fails; what was deleted until then was garbage.
-pub(crate) async fn sweep_unnamed(node: &Node, content: &Arc<dyn ContentStore>, unused_for: Millis) -> Result<usize, SweepError> {
+pub(crate) async fn sweep_unnamed(
+    node: &Node,
+    content: &Arc<dyn ContentStore>,
+    unused_for: Millis,
+) -> Result<usize, SweepError> {
     // Who does not lead cannot read state, and need not list the store to find out.
     drop(node.linearizable_view().await?);
     let (mut deleted, mut after) = (0, None);
@@ -109,12 +121,20 @@ pub(crate) async fn sweep_unnamed(node: &Node, content: &Arc<dyn ContentStore>, 
         let stored = some_stored(&**content, after).await?;
         let Some(last) = stored.last().copied() else { return Ok(deleted) };
         after = Some(last);
-        // Only after the listing, so that whatever was named before its content was seen here is in it.
+        // Only after the listing, so that whatever was named before its content was seen here is in
+        // it.
         let view = node.linearizable_view().await?;
-        let read = move || Ok::<_, TablesError>((unnamed_content(&view, stored)?, archive_lists(&view)?, cache_indexes(&view)?));
+        let read = move || {
+            Ok::<_, TablesError>((
+                unnamed_content(&view, stored)?,
+                archive_lists(&view)?,
+                cache_indexes(&view)?,
+            ))
+        };
         let (unnamed, lists, indexes) = tokio::task::spawn_blocking(read).await??;
         let mut reader = SegmentReader::new(Arc::clone(content), Limits::of_background_work());
-        let mut listed: BTreeSet<Digest> = list::below(&mut reader, lists).await?.into_iter().collect();
+        let mut listed: BTreeSet<Digest> =
+            list::below(&mut reader, lists).await?.into_iter().collect();
         let mut knows_caches = true;
         for index in indexes {
             match objects_of(&**content, index).await {
@@ -128,11 +148,15 @@ pub(crate) async fn sweep_unnamed(node: &Node, content: &Arc<dyn ContentStore>, 
         }
         for digest in unnamed.into_iter().filter(|digest| !listed.contains(digest)) {
             // Caches come and go by the gigabyte, and are named within their lease.
-            let is_of_cache = matches!(size_if_begins_with(&**content, digest, MAGIC).await, Ok(Some(_)));
+            let is_of_cache =
+                matches!(size_if_begins_with(&**content, digest, MAGIC).await, Ok(Some(_)));
             if is_of_cache && !knows_caches {
                 continue;
             }
-            match content.delete_unused(digest, if is_of_cache { Millis(0) } else { unused_for }).await {
+            match content
+                .delete_unused(digest, if is_of_cache { Millis(0) } else { unused_for })
+                .await
+            {
                 Ok(went) => deleted += usize::from(went),
                 Err(StoreError::Leased { .. }) => {}
                 Err(error) => return Err(error.into()),
@@ -145,7 +169,12 @@ pub(crate) async fn sweep_unnamed(node: &Node, content: &Arc<dyn ContentStore>, 
 fn archive_lists(view: &View) -> Result<Vec<SegmentSummary>, TablesError> {
     let mut lists = Vec::new();
     for kind in ArchiveKind::ALL {
-        lists.extend(segments_of(view, kind)?.into_iter().map(|segment| segment.summary).filter(|segment| segment.is_index));
+        lists.extend(
+            segments_of(view, kind)?
+                .into_iter()
+                .map(|segment| segment.summary)
+                .filter(|segment| segment.is_index),
+        );
     }
     Ok(lists)
 }
@@ -156,7 +185,10 @@ fn cache_indexes(view: &View) -> Result<Vec<Digest>, TablesError> {
     Ok(indexes)
 }
 
-async fn some_stored(content: &dyn ContentStore, mut after: Option<Digest>) -> Result<Vec<Digest>, StoreError> {
+async fn some_stored(
+    content: &dyn ContentStore,
+    mut after: Option<Digest>,
+) -> Result<Vec<Digest>, StoreError> {
     let mut stored = Vec::new();
     while stored.len() < AT_ONCE {
         let page = content.list(after, PAGE).await?;
@@ -176,7 +208,10 @@ mod tests {
     use swell_model::{
         apply::testing::{FILE, name, request},
         build::cache::{CacheAction, Lookup, NewCache},
-        command::{Action, ArtifactAction, BuildAction, FleetAction, PipelineAction, RepositoryAction, StoredArtifact},
+        command::{
+            Action, ArtifactAction, BuildAction, FleetAction, PipelineAction, RepositoryAction,
+            StoredArtifact,
+        },
         ids::BuildId,
         interfaces::{Proposal, Proposer},
         pipeline::{Retention, Source},
@@ -195,10 +230,18 @@ mod tests {
 
     async fn start(dir: &std::path::Path) -> (Node, Arc<dyn ContentStore>) {
         let node = Node::start(Options::new(dir.join("raft"), 1)).await.unwrap();
-        tokio::time::timeout(SOON, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+        tokio::time::timeout(SOON, node.leadership().wait_for(|now| now.is_leader))
+            .await
+            .unwrap()
+            .unwrap();
         // As if all of this had been stored long ago.
-        let old = EmbeddedOptions { lease: Millis(0), tombstone: Millis(0), ..EmbeddedOptions::default() };
-        let content: Arc<dyn ContentStore> = Arc::new(Embedded::open(dir.join("content"), old).await.unwrap());
+        let old = EmbeddedOptions {
+            lease: Millis(0),
+            tombstone: Millis(0),
+            ..EmbeddedOptions::default()
+        };
+        let content: Arc<dyn ContentStore> =
+            Arc::new(Embedded::open(dir.join("content"), old).await.unwrap());
         (node, content)
     }
 
@@ -219,21 +262,46 @@ mod tests {
         let (node, content) = start(dir.path()).await;
         let (build, attempt, owner) = (BuildId(1), 1, Digest::default());
         apply(&node, create_shop()).await;
-        apply(&node, FleetAction::RegisterRunner { name: name("r1"), info: swell_model::build::Resources::default().into() })
-            .await;
+        apply(
+            &node,
+            FleetAction::RegisterRunner {
+                name: name("r1"),
+                info: swell_model::build::Resources::default().into(),
+            },
+        )
+        .await;
         apply(&node, request(1)).await;
         apply(&node, BuildAction::Assign { build, runner: name("r1") }).await;
-        apply(&node, CacheAction::Offer { build, attempt, lookup: Lookup { inputs: owner, caches: Vec::new() }, intact: None })
-            .await;
-        let put = async |object: Vec<u8>| content.put(stream_of(object), None).await.unwrap().digest;
+        apply(
+            &node,
+            CacheAction::Offer {
+                build,
+                attempt,
+                lookup: Lookup { inputs: owner, caches: Vec::new() },
+                intact: None,
+            },
+        )
+        .await;
+        let put =
+            async |object: Vec<u8>| content.put(stream_of(object), None).await.unwrap().digest;
         let shared = put(header(owner)).await;
         for (number, swept) in [(1, 0), (2, 2)] {
             let own = put([header(owner), vec![number]].concat()).await;
-            let index = put(CacheIndex { disk_bytes: 1, chunks: vec![shared, own] }.to_object(owner).unwrap()).await;
+            let index = put(CacheIndex { disk_bytes: 1, chunks: vec![shared, own] }
+                .to_object(owner)
+                .unwrap())
+            .await;
             let cache = NewCache { key: Default::default(), index };
-            apply(&node, CacheAction::Save { build, attempt, cache, bytes: 1, total_bytes_max: 9 }).await;
+            apply(&node, CacheAction::Save { build, attempt, cache, bytes: 1, total_bytes_max: 9 })
+                .await;
             assert_eq!(sweep_unnamed(&node, &content, UNNAMED_KEPT).await.unwrap(), swept);
-            let left: BTreeSet<_> = content.list(None, 10).await.unwrap().into_iter().map(|object| object.digest).collect();
+            let left: BTreeSet<_> = content
+                .list(None, 10)
+                .await
+                .unwrap()
+                .into_iter()
+                .map(|object| object.digest)
+                .collect();
             assert_eq!(left, [shared, own, index].into());
         }
         node.shutdown().await.unwrap();
@@ -249,11 +317,23 @@ mod tests {
         }
         let [archive, manifest, bundle, ..] = stored[..] else { unreachable!() };
 
-        apply(&node, RepositoryAction::Create { name: "shop".parse().unwrap(), default_branch: "main".into() }).await;
+        apply(
+            &node,
+            RepositoryAction::Create {
+                name: "shop".parse().unwrap(),
+                default_branch: "main".into(),
+            },
+        )
+        .await;
         let new = Some("4b825dc642cb6eb9a060e54bf8d69288fbee4904".parse().unwrap());
-        let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new, is_forced: false }];
+        let updates =
+            vec![RefUpdate { name: "refs/heads/main".into(), old: None, new, is_forced: false }];
         let repository = "shop".parse().unwrap();
-        apply(&node, RepositoryAction::Push { repository, updates, bundle: Some((bundle, ByteSize(6))) }).await;
+        apply(
+            &node,
+            RepositoryAction::Push { repository, updates, bundle: Some((bundle, ByteSize(6))) },
+        )
+        .await;
         apply(&node, create_shop()).await;
         let push = BuildAction::ImportArtifact {
             pipeline: "shop".parse().unwrap(),
@@ -271,20 +351,36 @@ mod tests {
         };
         apply(&node, push).await;
 
-        assert_eq!(sweep_unnamed(&node, &content, Millis::from_secs(86_400)).await.unwrap(), 0, "all of it is young");
+        assert_eq!(
+            sweep_unnamed(&node, &content, Millis::from_secs(86_400)).await.unwrap(),
+            0,
+            "all of it is young"
+        );
         assert_eq!(sweep_unnamed(&node, &content, Millis(0)).await.unwrap(), 2);
-        let left: BTreeSet<_> = content.list(None, 10).await.unwrap().into_iter().map(|object| object.digest).collect();
+        let left: BTreeSet<_> =
+            content.list(None, 10).await.unwrap().into_iter().map(|object| object.digest).collect();
         assert_eq!(left, [archive, manifest, bundle].into());
 
         apply(&node, PipelineAction::Remove { name: "shop".parse().unwrap() }).await;
         apply(&node, ArtifactAction::Delete { digests: vec![archive] }).await;
-        assert_eq!(sweep_unnamed(&node, &content, Millis(0)).await.unwrap(), 2, "the archive and its manifest");
+        assert_eq!(
+            sweep_unnamed(&node, &content, Millis(0)).await.unwrap(),
+            2,
+            "the archive and its manifest"
+        );
         content.put(stream_of("late garbage"), None).await.unwrap();
         node.shutdown().await.unwrap();
         sweep_unnamed(&node, &content, Millis(0)).await.unwrap_err();
-        assert_eq!(content.list(None, 10).await.unwrap().len(), 2, "where state is not known, nothing is garbage");
+        assert_eq!(
+            content.list(None, 10).await.unwrap().len(),
+            2,
+            "where state is not known, nothing is garbage"
+        );
         std::fs::remove_dir_all(dir.path().join("content")).unwrap();
         let error = sweep_unnamed(&node, &content, Millis(0)).await.unwrap_err();
-        assert!(matches!(error, SweepError::NoState(_)), "the store is not listed in vain: {error}");
+        assert!(
+            matches!(error, SweepError::NoState(_)),
+            "the store is not listed in vain: {error}"
+        );
     }
 }

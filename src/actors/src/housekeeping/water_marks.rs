@@ -1,4 +1,5 @@
-//! Records in state how full the content store is, and makes room at a water mark. The model says which artifacts and caches may go then.
+//! Records in state how full the content store is, and makes room at a water mark. The model says
+//! which artifacts and caches may go then.
 
 use std::{
     sync::atomic::Ordering::Relaxed,
@@ -9,7 +10,10 @@ use futures::future::BoxFuture;
 
 use crate::{
     housekeeping::retention::{DELETED_AT_ONCE, delete_artifacts},
-    supervision::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError, supervise::blocking},
+    supervision::{
+        leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+        supervise::blocking,
+    },
 };
 use swell_model::{
     build::cache::{CacheAction, CacheTotals},
@@ -21,7 +25,8 @@ use swell_model::{
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Time for the servers to free the space of deleted artifacts and report it, so that no more go than must.
+/// Time for the servers to free the space of deleted artifacts and report it, so that no more go
+/// than must.
 const EVICT_EVERY: Duration = Duration::from_secs(30);
 
 /// Follows the level of the content store.
@@ -33,7 +38,8 @@ pub(crate) struct WaterMarksTask {
 }
 
 impl WaterMarksTask {
-    /// Runs `evict` until it has succeeded once since the last sweep: only a sweep frees the space of caches that were forgotten.
+    /// Runs `evict` until it has succeeded once since the last sweep: only a sweep frees the space
+    /// of caches that were forgotten.
     async fn once_between_sweeps<T, E>(
         &mut self,
         context: &LeaderContext,
@@ -56,17 +62,28 @@ impl PeriodicTask for WaterMarksTask {
         let Some(level) = context.content.level() else { return Ok(POLL_INTERVAL) };
         let recorded = Cluster::load(&context.node.view())?.content_level;
         if level != recorded {
-            tracing::warn!(from = recorded.name(), to = level.name(), "level of the content store changed");
+            tracing::warn!(
+                from = recorded.name(),
+                to = level.name(),
+                "level of the content store changed"
+            );
             context.propose(Self::NAME, ArtifactAction::RecordLevel { level }).await?;
-        } else if level > Level::Normal && self.evicted_at.is_none_or(|at| at.elapsed() >= EVICT_EVERY) {
+        } else if level > Level::Normal
+            && self.evicted_at.is_none_or(|at| at.elapsed() >= EVICT_EVERY)
+        {
             if CacheTotals::load(&context.node.view())?.count > 0 {
-                self.once_between_sweeps(context, context.propose(Self::NAME, CacheAction::Evict)).await?;
+                self.once_between_sweeps(context, context.propose(Self::NAME, CacheAction::Evict))
+                    .await?;
             }
             let view = context.node.view();
-            let Some(digests) = blocking(move || evictable_artifacts(&view, DELETED_AT_ONCE)).await.transpose()? else {
+            let Some(digests) =
+                blocking(move || evictable_artifacts(&view, DELETED_AT_ONCE)).await.transpose()?
+            else {
                 return Ok(POLL_INTERVAL);
             };
-            let propose = |action: Action| -> BoxFuture<'_, _> { Box::pin(context.propose(Self::NAME, action)) };
+            let propose = |action: Action| -> BoxFuture<'_, _> {
+                Box::pin(context.propose(Self::NAME, action))
+            };
             delete_artifacts(&context.node, digests, &context.content, &propose).await?;
             self.evicted_at = Some(Instant::now());
         }
@@ -88,7 +105,11 @@ mod tests {
         let failure = || std::future::ready(Err::<(), _>("tried"));
         for _ in 0..2 {
             assert_eq!(task.once_between_sweeps(&context, failure()).await, Err("tried"));
-            assert_eq!(task.once_between_sweeps(&context, failure()).await, Err("tried"), "a failure does not count");
+            assert_eq!(
+                task.once_between_sweeps(&context, failure()).await,
+                Err("tried"),
+                "a failure does not count"
+            );
             task.once_between_sweeps(&context, std::future::ready(Ok::<_, ()>(()))).await.unwrap();
             assert_eq!(task.once_between_sweeps(&context, failure()).await, Ok(()));
             SweepTask::default().run(&context).await.unwrap();

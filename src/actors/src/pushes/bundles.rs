@@ -1,8 +1,11 @@
-//! Merges the bundles of hosted repositories. When that is worth it is the model's to say, how it is done the repositories'.
+//! Merges the bundles of hosted repositories. When that is worth it is the model's to say, how it
+//! is done the repositories'.
 
 use std::time::Duration;
 
-use crate::supervision::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError};
+use crate::supervision::{
+    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+};
 use swell_model::{
     ids::RepositoryName,
     repository::Repository,
@@ -23,10 +26,14 @@ impl PeriodicTask for BundlesTask {
     const NAME: &'static str = "bundles";
     const FIRST_AFTER: Duration = POLL_INTERVAL;
 
-    /// Looks at one repository, since merging may take minutes. One that fails is tried again the next time.
+    /// Looks at one repository, since merging may take minutes. One that fails is tried again the
+    /// next time.
     async fn run(&mut self, context: &LeaderContext) -> Result<Duration, ReconcileError> {
         if self.left.is_empty() {
-            context.node.view().for_each(Scan::all(), |repository: Repository| self.left.push(repository.name))?;
+            context
+                .node
+                .view()
+                .for_each(Scan::all(), |repository: Repository| self.left.push(repository.name))?;
         }
         let Some(name) = self.left.pop() else { return Ok(POLL_INTERVAL) };
         match context.repositories.merge_bundles(&name).await {
@@ -36,7 +43,9 @@ impl PeriodicTask for BundlesTask {
                 // There may be more to merge.
                 self.left.push(name);
             }
-            Err(error) => tracing::warn!(%error, repository = %name, "failed to merge the bundles of a repository"),
+            Err(error) => {
+                tracing::warn!(%error, repository = %name, "failed to merge the bundles of a repository")
+            }
         }
         Ok(if self.left.is_empty() { POLL_INTERVAL } else { Duration::ZERO })
     }

@@ -1,5 +1,5 @@
-//! One pipeline: considers each push to its repository, proposes what its stragglers are to do, and stops warm releases. Which pushes
-//! concern it is for `model::pipeline::push` to say.
+//! One pipeline: considers each push to its repository, proposes what its stragglers are to do, and
+//! stops warm releases. Which pushes concern it is for `model::pipeline::push` to say.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Interval between steps of stragglers, while more are expected.
 const STRAGGLERS_EVERY: Duration = Duration::from_secs(1);
 
-/// Revisions of a pipeline and its hosted repository: while they stand, no branch has moved, and none was forgotten.
+/// Revisions of a pipeline and its hosted repository: while they stand, no branch has moved, and
+/// none was forgotten.
 type Revisions = (u64, Option<u64>);
 
 /// Reconciles one pipeline.
@@ -48,11 +49,18 @@ pub(crate) struct PipelineReconciler {
 
 impl PipelineReconciler {
     pub fn new(name: PipelineName) -> Self {
-        Self { name, stragglers: Stragglers::default(), considered: None, steps: PushSteps::default(), is_full: false }
+        Self {
+            name,
+            stragglers: Stragglers::default(),
+            considered: None,
+            steps: PushSteps::default(),
+            is_full: false,
+        }
     }
 
-    /// The branches of `repository` that moved since they were considered, and as of when. `since` says which refs may have moved since a
-    /// revision; all are read only where it does not know: there may be thousands, and each pipeline of the repository asks after each push.
+    /// The branches of `repository` that moved since they were considered, and as of when. `since`
+    /// says which refs may have moved since a revision; all are read only where it does not know:
+    /// there may be thousands, and each pipeline of the repository asks after each push.
     fn moved<T: ReadTables>(
         &self,
         tables: &T,
@@ -65,15 +73,21 @@ impl PipelineReconciler {
         if self.considered == Some(revisions) {
             return Ok((Vec::new(), revisions));
         }
-        if let (Some((of_pipeline, Some(considered))), Some(present)) = (self.considered, revisions.1)
+        if let (Some((of_pipeline, Some(considered))), Some(present)) =
+            (self.considered, revisions.1)
             && of_pipeline == pipeline.revision
             && let Some(since) = since(considered)
         {
             // One of the two may be ahead of the other.
-            return Ok((self.moved_among(tables, repository, &since.refs)?, (of_pipeline, Some(present.min(since.up_to)))));
+            return Ok((
+                self.moved_among(tables, repository, &since.refs)?,
+                (of_pipeline, Some(present.min(since.up_to))),
+            ));
         }
-        let refs: Vec<Ref> = tables.scan(&Scan::prefix(key(repository.as_str())), SCAN_RECORDS_MAX)?;
-        let considered: Vec<ConsideredRef> = tables.scan(&Scan::prefix(key(self.name.as_str())), SCAN_RECORDS_MAX)?;
+        let refs: Vec<Ref> =
+            tables.scan(&Scan::prefix(key(repository.as_str())), SCAN_RECORDS_MAX)?;
+        let considered: Vec<ConsideredRef> =
+            tables.scan(&Scan::prefix(key(self.name.as_str())), SCAN_RECORDS_MAX)?;
         Ok((moved_refs(&considered, &refs), revisions))
     }
 
@@ -92,16 +106,23 @@ impl PipelineReconciler {
         Ok(moved_refs(&considered, &refs))
     }
 
-    /// Considers the branches that moved, the default one before each other: it may move while hundreds wait. Returns whether all of them were.
-    async fn consider_moved(&mut self, context: &LeaderContext, pipeline: &Pipeline) -> Result<bool, ReconcileError> {
+    /// Considers the branches that moved, the default one before each other: it may move while
+    /// hundreds wait. Returns whether all of them were.
+    async fn consider_moved(
+        &mut self,
+        context: &LeaderContext,
+        pipeline: &Pipeline,
+    ) -> Result<bool, ReconcileError> {
         let Source::Hosted(repository) = &pipeline.source else { return Ok(true) };
         let since = |revision| context.projections().moved_refs.since(repository, revision);
         let (moved, revisions) = self.moved(&context.node.view(), pipeline, repository, since)?;
         let default = default_ref(&context.node.view(), pipeline)?;
-        let mut others = moved.into_iter().filter(|moved| Some(&moved.git_ref) != default.as_ref()).enumerate();
+        let mut others =
+            moved.into_iter().filter(|moved| Some(&moved.git_ref) != default.as_ref()).enumerate();
         let mut considered_all = true;
         loop {
-            let first = self.moved_among(&context.node.view(), repository, default.as_slice())?.pop();
+            let first =
+                self.moved_among(&context.node.view(), repository, default.as_slice())?.pop();
             if let Some(first) = first
                 && !self.steps.consider(context, pipeline, first).await?
             {
@@ -119,11 +140,17 @@ impl PipelineReconciler {
         Ok(considered_all)
     }
 
-    /// Takes a push that is refused while too many builds are open for one that is to be considered again. It is no failure of the actor,
-    /// which would forget for how long stragglers have waited.
-    fn unless_full(&mut self, considered: Result<bool, ReconcileError>) -> Result<bool, ReconcileError> {
+    /// Takes a push that is refused while too many builds are open for one that is to be considered
+    /// again. It is no failure of the actor, which would forget for how long stragglers have
+    /// waited.
+    fn unless_full(
+        &mut self,
+        considered: Result<bool, ReconcileError>,
+    ) -> Result<bool, ReconcileError> {
         let refusal = match &considered {
-            Err(ReconcileError::Propose(ProposeError::Rejected(refusal @ Rejection::TooManyOpenBuilds { .. }))) => Some(refusal),
+            Err(ReconcileError::Propose(ProposeError::Rejected(
+                refusal @ Rejection::TooManyOpenBuilds { .. },
+            ))) => Some(refusal),
             _ => None,
         };
         let was_full = std::mem::replace(&mut self.is_full, refusal.is_some());
@@ -148,7 +175,8 @@ impl Reconciler for PipelineReconciler {
         // Where it fails, stragglers do not wait for it.
         let considered = self.consider_moved(context, &pipeline).await;
         let considered = self.unless_full(considered);
-        let NextSteps { actions, is_more_expected } = self.stragglers.next(&context.node.view(), &self.name)?;
+        let NextSteps { actions, is_more_expected } =
+            self.stragglers.next(&context.node.view(), &self.name)?;
         for action in actions {
             context.propose(Self::NAME, action).await?;
         }
@@ -201,7 +229,12 @@ mod tests {
     }
 
     fn push(branch: &str) -> RepositoryAction {
-        let updates = vec![RefUpdate { name: format!("refs/heads/{branch}"), old: None, new: Some(commit(1)), is_forced: false }];
+        let updates = vec![RefUpdate {
+            name: format!("refs/heads/{branch}"),
+            old: None,
+            new: Some(commit(1)),
+            is_forced: false,
+        }];
         RepositoryAction::Push { repository: name("code"), updates, bundle: None }
     }
 
@@ -209,9 +242,17 @@ mod tests {
     fn push_that_waits_for_open_builds_to_end_is_no_failure() {
         let mut reconciler = PipelineReconciler::new(name("shop"));
         let refused = |rejection| Err(ReconcileError::Propose(ProposeError::Rejected(rejection)));
-        let full = Rejection::TooManyOpenBuilds { subject: Subject::Pipeline(name("shop")), max: 1000 };
-        assert!(matches!(reconciler.unless_full(refused(full)), Ok(false)), "it is to be considered again");
-        assert!(reconciler.unless_full(refused(Rejection::NotFound(Subject::Pipeline(name("shop"))))).is_err());
+        let full =
+            Rejection::TooManyOpenBuilds { subject: Subject::Pipeline(name("shop")), max: 1000 };
+        assert!(
+            matches!(reconciler.unless_full(refused(full)), Ok(false)),
+            "it is to be considered again"
+        );
+        assert!(
+            reconciler
+                .unless_full(refused(Rejection::NotFound(Subject::Pipeline(name("shop")))))
+                .is_err()
+        );
         assert!(matches!(reconciler.unless_full(Ok(true)), Ok(true)));
     }
 
@@ -222,7 +263,8 @@ mod tests {
         let mut reconciler = PipelineReconciler::new(name("shop"));
         let all = |_| panic!("nothing was considered yet");
         let pipeline: Pipeline = world.get(key("shop"));
-        let (moved, revisions) = reconciler.moved(&world.tables, &pipeline, &name("code"), all).unwrap();
+        let (moved, revisions) =
+            reconciler.moved(&world.tables, &pipeline, &name("code"), all).unwrap();
         assert_eq!(moved.len(), 1);
         reconciler.considered = Some(revisions);
         // It would be found if all refs were read.
@@ -235,8 +277,12 @@ mod tests {
             assert_eq!(Some(revision), revisions.1);
             Some(MovedSince { refs: vec!["refs/heads/c".into()], up_to: pushed })
         };
-        let (moved, revisions) = reconciler.moved(&world.tables, &pipeline, &name("code"), since).unwrap();
-        assert_eq!(moved.iter().map(|moved| moved.git_ref.as_str()).collect::<Vec<_>>(), ["refs/heads/c"]);
+        let (moved, revisions) =
+            reconciler.moved(&world.tables, &pipeline, &name("code"), since).unwrap();
+        assert_eq!(
+            moved.iter().map(|moved| moved.git_ref.as_str()).collect::<Vec<_>>(),
+            ["refs/heads/c"]
+        );
         assert_eq!(revisions.1, Some(pushed), "what was pushed since is still to be considered");
     }
 
@@ -246,7 +292,9 @@ mod tests {
         let mut reconciler = PipelineReconciler::new(name("shop"));
         // How many branches moved; they all count as considered then.
         let mut moved = |world: &World| {
-            let (moved, revisions) = reconciler.moved(&world.tables, &world.get(key("shop")), &name("code"), |_| None).unwrap();
+            let (moved, revisions) = reconciler
+                .moved(&world.tables, &world.get(key("shop")), &name("code"), |_| None)
+                .unwrap();
             reconciler.considered = Some(revisions);
             moved.len()
         };

@@ -1,5 +1,5 @@
-//! Reads each push once for all pipelines of its repository: git is asked a few times, however many they are. The model
-//! decides which of them build it.
+//! Reads each push once for all pipelines of its repository: git is asked a few times, however many
+//! they are. The model decides which of them build it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -26,8 +26,8 @@ use swell_model::{
 };
 use swell_repositories::HostedRepositories;
 
-/// How many reads are kept, so that pipelines that come to a push later than others find what these have read. With 2,000 pipelines in a
-/// repository, one takes 300 kB.
+/// How many reads are kept, so that pipelines that come to a push later than others find what these
+/// have read. With 2,000 pipelines in a repository, one takes 300 kB.
 const READS_KEPT: usize = 32;
 
 /// A branch that moved from `old` (none: it is new, or was never considered) to `new`.
@@ -60,8 +60,8 @@ impl PushReads {
         Self { repositories, remotes, reads: SharedReads::default() }
     }
 
-    /// Returns the decision on a push for `pipeline`. `others` are the files of all pipelines of the repository, which
-    /// are read with it.
+    /// Returns the decision on a push for `pipeline`. `others` are the files of all pipelines of
+    /// the repository, which are read with it.
     ///
     /// # Errors
     /// When the push could not be read.
@@ -91,14 +91,24 @@ impl PushReads {
         push: &PushedRange,
         files: BTreeSet<String>,
     ) -> impl Future<Output = Result<Decisions, GitError>> + Send + use<> {
-        read(self.repositories.clone(), Arc::clone(&self.remotes), pipeline.clone(), push.clone(), files)
+        read(
+            self.repositories.clone(),
+            Arc::clone(&self.remotes),
+            pipeline.clone(),
+            push.clone(),
+            files,
+        )
     }
 }
 
 impl<T: Send + Sync + 'static> SharedReads<T> {
-    /// What `read` finds of `push`, for all who ask. Those who wait for a read that fails share the failure, and the next who asks begins
-    /// another one.
-    async fn of<F>(&self, push: &PushedRange, read: impl FnOnce() -> F) -> Result<Arc<T>, Arc<GitError>>
+    /// What `read` finds of `push`, for all who ask. Those who wait for a read that fails share the
+    /// failure, and the next who asks begins another one.
+    async fn of<F>(
+        &self,
+        push: &PushedRange,
+        read: impl FnOnce() -> F,
+    ) -> Result<Arc<T>, Arc<GitError>>
     where
         F: Future<Output = Result<T, GitError>> + Send + 'static,
     {
@@ -131,12 +141,16 @@ impl<T: Send + Sync + 'static> SharedReads<T> {
     }
 }
 
-/// Runs a read in a task of its own: it goes on when whoever began it is gone, and a panic in it is a failure.
+/// Runs a read in a task of its own: it goes on when whoever began it is gone, and a panic in it is
+/// a failure.
 async fn in_own_task<T: Send + 'static>(
     read: impl Future<Output = Result<T, GitError>> + Send + 'static,
 ) -> Result<Arc<T>, Arc<GitError>> {
     let read = AbortOnDropHandle::new(tokio::spawn(read)).await;
-    let failed = |error: JoinError| GitError::Failed { what: "reading a push".to_owned(), detail: error.to_string() };
+    let failed = |error: JoinError| GitError::Failed {
+        what: "reading a push".to_owned(),
+        detail: error.to_string(),
+    };
     read.map_err(failed).flatten().map(Arc::new).map_err(Arc::new)
 }
 
@@ -183,7 +197,11 @@ mod tests {
     use super::*;
 
     fn push(new: u8) -> PushedRange {
-        PushedRange { source: Source::Hosted("shop".parse().unwrap()), old: None, new: format!("{new:040x}").parse().unwrap() }
+        PushedRange {
+            source: Source::Hosted("shop".parse().unwrap()),
+            old: None,
+            new: format!("{new:040x}").parse().unwrap(),
+        }
     }
 
     #[tokio::test]
@@ -195,7 +213,8 @@ mod tests {
                 count.fetch_add(1, Ordering::Relaxed);
                 async move {
                     tokio::task::yield_now().await;
-                    let error = GitError::Failed { what: "reading".to_owned(), detail: "no".to_owned() };
+                    let error =
+                        GitError::Failed { what: "reading".to_owned(), detail: "no".to_owned() };
                     if fails { Err(error) } else { Ok(Decisions::new()) }
                 }
             };

@@ -1,4 +1,5 @@
-//! From a ref that moved to its build, or to the record that it has none. Knows nothing of how the move was noticed.
+//! From a ref that moved to its build, or to the record that it has none. Knows nothing of how the
+//! move was noticed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,8 +19,8 @@ use swell_model::{
 /// The actor in whose name pushes are considered.
 pub(crate) const ACTOR: &str = "pipeline";
 
-/// Branches that are considered without a pause. Hundreds that were pushed together would take a processor from other people's requests,
-/// only to wait in the queue of builds.
+/// Branches that are considered without a pause. Hundreds that were pushed together would take a
+/// processor from other people's requests, only to wait in the queue of builds.
 pub(crate) const BRANCHES_AT_ONCE: usize = 32;
 pub(crate) const BRANCH_PAUSE: Duration = Duration::from_millis(100);
 
@@ -57,7 +58,8 @@ async fn consider_once(
 ) -> Result<bool, ReconcileError> {
     let name = pipeline.name.clone();
     let MovedRef { git_ref, old, new } = moved;
-    let propose = |action: PipelineAction| async move { context.propose(ACTOR, action).await.map(drop) };
+    let propose =
+        |action: PipelineAction| async move { context.propose(ACTOR, action).await.map(drop) };
     let Some((commit, pusher)) = new else {
         context.skipped_pushes.skip(name, (git_ref, None), SkipReason::RefDeleted, propose).await?;
         return Ok(true);
@@ -71,11 +73,20 @@ async fn consider_once(
     match read.or_else(|| decide_unreadable_push(failures)) {
         None => return Ok(false),
         Some(PushDecision::Build(resources)) => {
-            let request = BuildAction::Request { pipeline: name, commit, git_ref, cause: Cause::Push, again: false, resources };
+            let request = BuildAction::Request {
+                pipeline: name,
+                commit,
+                git_ref,
+                cause: Cause::Push,
+                again: false,
+                resources,
+            };
             let _permit = context.build_requests.acquire().await;
             context.propose_for(pusher, ACTOR, request).await?;
         }
-        Some(PushDecision::Skip(reason)) => context.skipped_pushes.skip(name, (git_ref, Some(commit)), reason, propose).await?,
+        Some(PushDecision::Skip(reason)) => {
+            context.skipped_pushes.skip(name, (git_ref, Some(commit)), reason, propose).await?
+        }
     }
     Ok(true)
 }
@@ -102,26 +113,63 @@ mod tests {
         let context = LeaderContext::start(arguments(dir.path()).await).unwrap();
         let begin = ClusterAction::BeginEpoch { epoch: context.epoch, server: 1 };
         context.node.propose(Proposal::new(begin, Principal::system(ACTOR))).await.unwrap();
-        context.propose(ACTOR, RepositoryAction::Create { name: name("code"), default_branch: "main".into() }).await.unwrap();
+        context
+            .propose(
+                ACTOR,
+                RepositoryAction::Create { name: name("code"), default_branch: "main".into() },
+            )
+            .await
+            .unwrap();
         // No bundle has this commit, so the repository cannot be read.
-        let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(9)), is_forced: false }];
-        context.propose(ACTOR, RepositoryAction::Push { repository: name("code"), updates, bundle: None }).await.unwrap();
-        let (source, file, retention) = (Source::Hosted(name("code")), "swell.toml".into(), Retention::default());
-        let create = PipelineAction::Create { name: name("shop"), source, file, concurrency: 1, supersede: false, retention };
+        let updates = vec![RefUpdate {
+            name: "refs/heads/main".into(),
+            old: None,
+            new: Some(commit(9)),
+            is_forced: false,
+        }];
+        context
+            .propose(
+                ACTOR,
+                RepositoryAction::Push { repository: name("code"), updates, bundle: None },
+            )
+            .await
+            .unwrap();
+        let (source, file, retention) =
+            (Source::Hosted(name("code")), "swell.toml".into(), Retention::default());
+        let create = PipelineAction::Create {
+            name: name("shop"),
+            source,
+            file,
+            concurrency: 1,
+            supersede: false,
+            retention,
+        };
         context.propose(ACTOR, create).await.unwrap();
         let pipeline: Pipeline = context.node.view().get(&key("shop")).unwrap().unwrap();
 
         let mut steps = PushSteps::default();
         for (branch, old, new) in [("topic", None, 1), ("main", None, 2), ("main", Some(2), 1)] {
             let new = Some((commit(new), Principal::system("test")));
-            let moved = MovedRef { git_ref: format!("refs/heads/{branch}"), old: old.map(commit), new };
+            let moved =
+                MovedRef { git_ref: format!("refs/heads/{branch}"), old: old.map(commit), new };
             for is_last in [false, false, true] {
-                assert_eq!(steps.consider(&context, &pipeline, moved.clone()).await.unwrap(), is_last);
+                assert_eq!(
+                    steps.consider(&context, &pipeline, moved.clone()).await.unwrap(),
+                    is_last
+                );
             }
         }
         let builds: Vec<Build> = context.node.view().scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();
-        let built: Vec<_> = builds.iter().map(|build| (build.git_ref.as_str(), build.commit.clone())).collect();
-        assert_eq!(built, [("refs/heads/topic", commit(1)), ("refs/heads/main", commit(2)), ("refs/heads/main", commit(1))]);
+        let built: Vec<_> =
+            builds.iter().map(|build| (build.git_ref.as_str(), build.commit.clone())).collect();
+        assert_eq!(
+            built,
+            [
+                ("refs/heads/topic", commit(1)),
+                ("refs/heads/main", commit(2)),
+                ("refs/heads/main", commit(1))
+            ]
+        );
         context.node.shutdown().await.unwrap();
     }
 }

@@ -1,5 +1,5 @@
-//! The leader's way to repositories elsewhere: a few requests to a host at a time, and one listing for all pipelines of a repository. Knows
-//! nothing of what follows from refs.
+//! The leader's way to repositories elsewhere: a few requests to a host at a time, and one listing
+//! for all pipelines of a repository. Knows nothing of what follows from refs.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +23,8 @@ use swell_model::{
     },
 };
 
-/// Hosts are spread over so many groups of so many places, so that one that does not answer keeps few others waiting.
+/// Hosts are spread over so many groups of so many places, so that one that does not answer keeps
+/// few others waiting.
 const HOST_GROUPS: usize = 8;
 const PLACES_EACH: usize = 4;
 /// Further places of each group, for listings that were requested.
@@ -69,7 +70,8 @@ impl HostPlaces {
     }
 }
 
-/// The places for listings. Polls get only some, since thousands of them may wait, as when a leadership begins.
+/// The places for listings. Polls get only some, since thousands of them may wait, as when a
+/// leadership begins.
 struct ListingPlaces {
     common: HostPlaces,
     requested: HostPlaces,
@@ -77,11 +79,18 @@ struct ListingPlaces {
 
 impl ListingPlaces {
     fn new() -> Self {
-        Self { common: HostPlaces::new(PLACES_EACH), requested: HostPlaces::new(REQUESTED_PLACES_EACH) }
+        Self {
+            common: HostPlaces::new(PLACES_EACH),
+            requested: HostPlaces::new(REQUESTED_PLACES_EACH),
+        }
     }
 
     /// Waits for a common place and, once `requested` is ready, for one of the others too.
-    async fn enter(&self, url: &str, requested: impl Future<Output = ()>) -> Option<SemaphorePermit<'_>> {
+    async fn enter(
+        &self,
+        url: &str,
+        requested: impl Future<Output = ()>,
+    ) -> Option<SemaphorePermit<'_>> {
         let ahead_of_polls = async {
             requested.await;
             self.requested.enter(url).await
@@ -97,12 +106,14 @@ impl ListingPlaces {
 impl Remotes {
     /// Fetches into `mirrors`, and gives commit statuses to `sender`.
     pub fn new(mirrors: Mirrors, sender: Arc<dyn StatusSender>) -> Self {
-        let (listing, fetching, sending) = (ListingPlaces::new(), HostPlaces::new(PLACES_EACH), HostPlaces::new(PLACES_EACH));
+        let (listing, fetching, sending) =
+            (ListingPlaces::new(), HostPlaces::new(PLACES_EACH), HostPlaces::new(PLACES_EACH));
         Self { mirrors, sender, listings: Mutex::default(), listing, fetching, sending }
     }
 
-    /// The refs at `url`, from a listing that began after the trigger asked for one and `after` the pipeline's last one ended, so that no
-    /// ref seems to move back. `applied` is the present log index. Once `requested` is ready, it no longer waits behind polls.
+    /// The refs at `url`, from a listing that began after the trigger asked for one and `after` the
+    /// pipeline's last one ended, so that no ref seems to move back. `applied` is the present log
+    /// index. Once `requested` is ready, it no longer waits behind polls.
     pub(crate) async fn list(
         &self,
         pipeline: &Pipeline,
@@ -114,14 +125,24 @@ impl Remotes {
     ) -> Listed {
         // Also where another pipeline has listed: this one may not be allowed to use the login.
         let mirrors = self.mirrors.for_pipeline(pipeline).await?;
-        let key = (url.to_owned(), pipeline.source_login().map(|login| login.secret.clone()), trigger.settings.forks);
+        let key = (
+            url.to_owned(),
+            pipeline.source_login().map(|login| login.secret.clone()),
+            trigger.settings.forks,
+        );
         let listing = {
             let mut listings = self.listings.lock().unwrap_or_else(PoisonError::into_inner);
             listings.retain(|_, listing| listing.begun_at.elapsed() < SHARED_FOR);
-            let recent =
-                listings.remove(&key).filter(|listing| listing.applied >= trigger.requested && Some(listing.begun_at) > after);
+            let recent = listings.remove(&key).filter(|listing| {
+                listing.applied >= trigger.requested && Some(listing.begun_at) > after
+            });
             let listing = recent.unwrap_or_else(|| {
-                Arc::new(Listing { begun_at: Instant::now(), applied, requested: Notify::new(), refs: OnceCell::new() })
+                Arc::new(Listing {
+                    begun_at: Instant::now(),
+                    applied,
+                    requested: Notify::new(),
+                    refs: OnceCell::new(),
+                })
             });
             listings.insert(key, Arc::clone(&listing));
             listing
@@ -140,7 +161,12 @@ impl Remotes {
     }
 
     /// Fetches `commit` from the pipeline's source at `url`, unless the mirror has it.
-    pub(crate) async fn commit_files(&self, pipeline: &Pipeline, url: &str, commit: &CommitId) -> Result<CommitFiles, GitError> {
+    pub(crate) async fn commit_files(
+        &self,
+        pipeline: &Pipeline,
+        url: &str,
+        commit: &CommitId,
+    ) -> Result<CommitFiles, GitError> {
         let mirror = self.mirrors.for_pipeline(pipeline).await?.of(url, None).await?;
         if !mirror.has(commit).await? {
             let _place = self.fetching.enter(url).await;
@@ -150,7 +176,12 @@ impl Remotes {
     }
 
     /// Tries once to send a commit status.
-    pub(crate) async fn send(&self, forge: &Forge, repository: &str, status: &PendingStatus) -> Result<(), StatusFailure> {
+    pub(crate) async fn send(
+        &self,
+        forge: &Forge,
+        repository: &str,
+        status: &PendingStatus,
+    ) -> Result<(), StatusFailure> {
         let _place = self.sending.enter(&forge.url).await;
         self.sender.send(forge, repository, status).await
     }
@@ -177,15 +208,18 @@ mod tests {
     async fn listing_passes_the_polls_of_its_host_once_it_is_requested() {
         let places = ListingPlaces::new();
         let enter_poll = || places.enter(URL, pending());
-        let _running: Vec<_> = (0..PLACES_EACH).map(|_| enter_poll().now_or_never().unwrap()).collect();
+        let _running: Vec<_> =
+            (0..PLACES_EACH).map(|_| enter_poll().now_or_never().unwrap()).collect();
         let delivery = Notify::new();
-        let (mut first, mut second) = (Box::pin(enter_poll()), Box::pin(places.enter(URL, delivery.notified())));
+        let (mut first, mut second) =
+            (Box::pin(enter_poll()), Box::pin(places.enter(URL, delivery.notified())));
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
 
         delivery.notify_one();
         assert!(poll!(&mut second).is_ready() && poll!(&mut first).is_pending());
         let enter_requested = || places.enter(URL, ready(())).now_or_never();
-        let _requested: Vec<_> = (0..REQUESTED_PLACES_EACH).map(|_| enter_requested().unwrap()).collect();
+        let _requested: Vec<_> =
+            (0..REQUESTED_PLACES_EACH).map(|_| enter_requested().unwrap()).collect();
         assert!(enter_requested().is_none());
     }
 
@@ -196,17 +230,35 @@ mod tests {
         std::fs::create_dir(&root).unwrap();
         let script = "git init -q shop && git -C shop -c user.name=Ada -c user.email=ada@x commit -q --allow-empty -m first";
         let mut create = std::process::Command::new("sh");
-        assert!(create.args(["-c", script]).env("GIT_CONFIG_GLOBAL", "/dev/null").current_dir(&root).status().unwrap().success());
+        assert!(
+            create
+                .args(["-c", script])
+                .env("GIT_CONFIG_GLOBAL", "/dev/null")
+                .current_dir(&root)
+                .status()
+                .unwrap()
+                .success()
+        );
         let url = root.join("shop").display().to_string();
-        let settings = GitSettings { local_roots: vec![root.display().to_string()], ..GitSettings::default() };
-        let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap().with_settings(&settings).unwrap();
+        let settings =
+            GitSettings { local_roots: vec![root.display().to_string()], ..GitSettings::default() };
+        let mirrors = Mirrors::open(dir.path().join("mirrors"))
+            .await
+            .unwrap()
+            .with_settings(&settings)
+            .unwrap();
         let (_, commit) = mirrors.ls_remote(&url).await.unwrap().refs.remove(0);
         let pipeline: Pipeline = World::with_fleet(2, FILE).0.get(key("shop"));
         let remotes = Remotes::new(mirrors, Arc::new(AnyStatus));
         remotes.commit_files(&pipeline, &url, &commit).await.unwrap();
 
-        let _places = futures::future::join_all((0..PLACES_EACH).map(|_| remotes.fetching.enter(&url))).await;
-        let files = tokio::time::timeout(Duration::from_secs(20), remotes.commit_files(&pipeline, &url, &commit)).await;
+        let _places =
+            futures::future::join_all((0..PLACES_EACH).map(|_| remotes.fetching.enter(&url))).await;
+        let files = tokio::time::timeout(
+            Duration::from_secs(20),
+            remotes.commit_files(&pipeline, &url, &commit),
+        )
+        .await;
         assert!(matches!(files, Ok(Ok(_))), "it waited for a place");
     }
 }

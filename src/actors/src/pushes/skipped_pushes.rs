@@ -1,5 +1,5 @@
-//! Gathers the pipelines that skip the same push into commands: in a repository with thousands of them, nearly all skip it at once. Must not
-//! know which pushes concern a pipeline.
+//! Gathers the pipelines that skip the same push into commands: in a repository with thousands of
+//! them, nearly all skip it at once. Must not know which pushes concern a pipeline.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +26,8 @@ struct Waiting {
     answer: oneshot::Sender<ProposeResult>,
 }
 
-/// The pipelines that are to be recorded as skipping a push. Each waits for its answer, so they are no more than there are pipelines.
+/// The pipelines that are to be recorded as skipping a push. Each waits for its answer, so they are
+/// no more than there are pipelines.
 pub(crate) struct SkippedPushes {
     waiting: Mutex<BTreeMap<MovedTo, BTreeMap<PipelineName, Waiting>>>,
     /// The right to propose for those that wait.
@@ -38,7 +39,8 @@ impl SkippedPushes {
         Self { waiting: Mutex::default(), turn: Semaphore::new(1) }
     }
 
-    /// Records that `pipeline` skips a push. `propose` is called for it and others that wait, or another one's `propose` for it.
+    /// Records that `pipeline` skips a push. `propose` is called for it and others that wait, or
+    /// another one's `propose` for it.
     ///
     /// # Errors
     /// Those of the command that it was in.
@@ -50,7 +52,10 @@ impl SkippedPushes {
         propose: impl FnOnce(PipelineAction) -> P,
     ) -> ProposeResult {
         let (answer, mut answered) = oneshot::channel();
-        self.waiting().entry(moved_to.clone()).or_default().insert(pipeline.clone(), Waiting { reason, answer });
+        self.waiting()
+            .entry(moved_to.clone())
+            .or_default()
+            .insert(pipeline.clone(), Waiting { reason, answer });
         // Whoever proposed for it has failed, and it is considered again.
         let lost = |_| Err(ProposeError::NoLeader);
         let _turn = tokio::select! {
@@ -61,7 +66,10 @@ impl SkippedPushes {
         let taken = self.take(&pipeline, &moved_to);
         if !taken.is_empty() {
             let (git_ref, commit) = moved_to;
-            let pipelines = taken.iter().map(|(pipeline, waiting)| (pipeline.clone(), waiting.reason)).collect();
+            let pipelines = taken
+                .iter()
+                .map(|(pipeline, waiting)| (pipeline.clone(), waiting.reason))
+                .collect();
             let answer = propose(PipelineAction::SkipPush { git_ref, commit, pipelines }).await;
             for waiting in taken.into_values() {
                 // One that does not wait any more has ended with its actor.
@@ -71,7 +79,8 @@ impl SkippedPushes {
         answered.await.unwrap_or_else(lost)
     }
 
-    /// Takes `pipeline` and as many others that skip the same push as one command may name. Takes none where it was taken already.
+    /// Takes `pipeline` and as many others that skip the same push as one command may name. Takes
+    /// none where it was taken already.
     fn take(&self, pipeline: &PipelineName, moved_to: &MovedTo) -> BTreeMap<PipelineName, Waiting> {
         let mut waiting = self.waiting();
         let mut taken = BTreeMap::new();
@@ -120,7 +129,10 @@ mod tests {
         let answers = futures::future::join_all(skips).await;
         let commands = commands.lock().unwrap().clone();
         assert_eq!(commands.iter().sum::<usize>(), 2000, "each is named once");
-        assert!(commands.len() <= 2000 / SKIPPED_AT_ONCE_MAX + 1 && commands.iter().all(|count| *count <= SKIPPED_AT_ONCE_MAX));
+        assert!(
+            commands.len() <= 2000 / SKIPPED_AT_ONCE_MAX + 1
+                && commands.iter().all(|count| *count <= SKIPPED_AT_ONCE_MAX)
+        );
         assert_eq!(answers.iter().filter(|answer| answer.is_err()).count(), commands[1]);
         assert!(pushes.waiting().is_empty());
     }

@@ -1,5 +1,6 @@
-//! One pipeline whose repository is elsewhere: lists its refs when a leadership begins, after a delivery and when it is time to poll, and
-//! considers those that moved. An actor of its own, so that no target waits for a forge.
+//! One pipeline whose repository is elsewhere: lists its refs when a leadership begins, after a
+//! delivery and when it is time to poll, and considers those that moved. An actor of its own, so
+//! that no target waits for a forge.
 
 use std::{
     collections::VecDeque,
@@ -29,13 +30,16 @@ use swell_system::error_chain;
 
 /// The least time between two listings, however many deliveries come.
 const LISTINGS_APART: Duration = Duration::from_secs(1);
-/// News is followed by one more listing: a forge may deliver before its replicas, or the ref of a pull request, show the commit.
+/// News is followed by one more listing: a forge may deliver before its replicas, or the ref of a
+/// pull request, show the commit.
 const CONFIRM_AFTER: Duration = Duration::from_secs(10);
 /// How often a listing that waits looks whether it was requested meanwhile.
 const REQUEST_CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Time after which a step stops considering refs, so that a new delivery, perhaps of the default branch, is noticed.
+/// Time after which a step stops considering refs, so that a new delivery, perhaps of the default
+/// branch, is noticed.
 const STEP_WITHIN: Duration = Duration::from_secs(5);
-/// The delay after a failure doubles from the first to the time between polls, or to the longest where the failure may pass.
+/// The delay after a failure doubles from the first to the time between polls, or to the longest
+/// where the failure may pass.
 const RETRY_DELAY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -66,11 +70,14 @@ impl TriggerReconciler {
         self.listed.is_some_and(|(_, requested)| requested != trigger.requested)
     }
 
-    /// Ready once the listing is urgent. While state cannot be read it waits among the polls, and the step after it reports the error.
+    /// Ready once the listing is urgent. While state cannot be read it waits among the polls, and
+    /// the step after it reports the error.
     async fn until_requested(&self, context: &LeaderContext, served: u64) {
         loop {
-            let trigger: Option<Trigger> = context.node.view().get(&key(self.name.as_str())).unwrap_or_default();
-            if trigger.is_some_and(|trigger| trigger.is_listing_urgent(served, context.node.now())) {
+            let trigger: Option<Trigger> =
+                context.node.view().get(&key(self.name.as_str())).unwrap_or_default();
+            if trigger.is_some_and(|trigger| trigger.is_listing_urgent(served, context.node.now()))
+            {
                 return;
             }
             tokio::time::sleep(REQUEST_CHECK_EVERY).await;
@@ -84,31 +91,52 @@ impl TriggerReconciler {
         url: &str,
         trigger: &Trigger,
     ) -> Result<(), ReconcileError> {
-        let (applied, poll) = (context.node.view().applied(), Duration::from_millis(trigger.poll().0));
+        let (applied, poll) =
+            (context.node.view().applied(), Duration::from_millis(trigger.poll().0));
         self.moved.clear();
-        let requested = self.until_requested(context, self.listed.map_or(trigger.requested, |(_, served)| served));
-        let listed = context.remotes.list(pipeline, url, trigger, applied, self.listed.map(|(at, _)| at), requested).await;
+        let requested = self
+            .until_requested(context, self.listed.map_or(trigger.requested, |(_, served)| served));
+        let listed = context
+            .remotes
+            .list(pipeline, url, trigger, applied, self.listed.map(|(at, _)| at), requested)
+            .await;
         match listed {
             Ok(listing) => {
-                let considered: Vec<ConsideredRef> =
-                    context.node.view().scan(&Scan::prefix(key(self.name.as_str())), SCAN_RECORDS_MAX)?;
-                let Comparison { record, moved, ignored } = compare(trigger, &considered, listing.head.as_deref(), &listing.refs);
+                let considered: Vec<ConsideredRef> = context
+                    .node
+                    .view()
+                    .scan(&Scan::prefix(key(self.name.as_str())), SCAN_RECORDS_MAX)?;
+                let Comparison { record, moved, ignored } =
+                    compare(trigger, &considered, listing.head.as_deref(), &listing.refs);
                 if ignored > 0 {
                     tracing::warn!(pipeline = %self.name, ignored, "repository has too many branches, new ones are not built");
                 }
                 if let Some(record) = record {
                     context.propose(Self::NAME, record).await?;
                 }
-                self.pause = if self.is_requested(trigger) || !moved.is_empty() { poll.min(CONFIRM_AFTER) } else { poll };
+                self.pause = if self.is_requested(trigger) || !moved.is_empty() {
+                    poll.min(CONFIRM_AFTER)
+                } else {
+                    poll
+                };
                 (self.moved, self.retry_delay) = (moved.into(), RETRY_DELAY_FIRST);
             }
             Err(error) => {
                 let why = error_chain::chain(&*error);
                 if trigger.poll_failure.as_ref() != Some(&why) {
                     tracing::warn!(pipeline = %self.name, error = why, "failed to list the refs of a repository");
-                    context.propose(Self::NAME, TriggerAction::RecordPollFailure { pipeline: self.name.clone(), why }).await?;
+                    context
+                        .propose(
+                            Self::NAME,
+                            TriggerAction::RecordPollFailure { pipeline: self.name.clone(), why },
+                        )
+                        .await?;
                 }
-                self.pause = self.retry_delay.min(if error.retryable() { poll.min(RETRY_DELAY_MAX) } else { poll });
+                self.pause = self.retry_delay.min(if error.retryable() {
+                    poll.min(RETRY_DELAY_MAX)
+                } else {
+                    poll
+                });
                 self.retry_delay = self.pause * 2;
             }
         }
@@ -117,14 +145,20 @@ impl TriggerReconciler {
     }
 
     /// Considers some of the refs that moved. Returns the time until there is more to do.
-    async fn consider_some(&mut self, context: &LeaderContext, pipeline: &Pipeline) -> Result<Duration, ReconcileError> {
+    async fn consider_some(
+        &mut self,
+        context: &LeaderContext,
+        pipeline: &Pipeline,
+    ) -> Result<Duration, ReconcileError> {
         let by_name = key(self.name.as_str());
         let begun = Instant::now();
         for _ in (0..BRANCHES_AT_ONCE).take_while(|_| begun.elapsed() < STEP_WITHIN) {
             let Some(moved) = self.moved.front().cloned() else { return Ok(self.until_listing()) };
             let present: Option<Pipeline> = context.node.view().get(&by_name)?;
             let load: Option<PipelineLoad> = context.node.view().get(&by_name)?;
-            if present.is_none_or(|present| present.source != pipeline.source) || waits(&moved, load.as_ref()) {
+            if present.is_none_or(|present| present.source != pipeline.source)
+                || waits(&moved, load.as_ref())
+            {
                 return Ok(RETRY_DELAY_FIRST);
             }
             match self.steps.consider(context, pipeline, moved).await {
@@ -134,7 +168,9 @@ impl TriggerReconciler {
                     self.moved.clear();
                     self.pause = RETRY_DELAY_FIRST;
                 }
-                Err(ReconcileError::Propose(ProposeError::Rejected(Rejection::TooManyOpenBuilds { .. }))) => {
+                Err(ReconcileError::Propose(ProposeError::Rejected(
+                    Rejection::TooManyOpenBuilds { .. },
+                ))) => {
                     return Ok(CONFIRM_AFTER);
                 }
                 Err(error) => return Err(error),

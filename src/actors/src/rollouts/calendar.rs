@@ -1,9 +1,12 @@
-//! Does what the clock makes due around releases: it moves freeze windows on, queues scheduled tasks, and looks after the runs that are
-//! open. The rules see to it that each happens once, whichever leaders ask.
+//! Does what the clock makes due around releases: it moves freeze windows on, queues scheduled
+//! tasks, and looks after the runs that are open. The rules see to it that each happens once,
+//! whichever leaders ask.
 
 use std::time::{Duration, Instant};
 
-use crate::supervision::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError};
+use crate::supervision::{
+    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+};
 use swell_model::{
     command::Action,
     fleet::Environment,
@@ -26,27 +29,46 @@ pub(crate) struct CalendarTask {
 }
 
 impl CalendarTask {
-    fn due<T: ReadTables>(&mut self, tables: &T, now: Timestamp) -> Result<Vec<Action>, TablesError> {
+    fn due<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        now: Timestamp,
+    ) -> Result<Vec<Action>, TablesError> {
         let mut actions = Vec::new();
-        tables.for_each(Scan::all(), |environment: Environment| actions.extend(due_windows(environment, now)))?;
+        tables.for_each(Scan::all(), |environment: Environment| {
+            actions.extend(due_windows(environment, now))
+        })?;
         for OpenTask { id } in tables.scan(&Scan::all(), SCAN_RECORDS_MAX)? {
             if let Some(run) = tables.get::<TaskRun>(&key(id.0))? {
-                actions.extend(due_step(tables, &run, now)?.map(|_| TaskAction::Advance { id }.into()));
+                actions.extend(
+                    due_step(tables, &run, now)?.map(|_| TaskAction::Advance { id }.into()),
+                );
             }
         }
         if self.schedules_due.is_none_or(|due| due <= Instant::now()) {
             let mut wait = SCHEDULES_EVERY;
             for history in tables.scan::<TaskHistory>(&Scan::all(), SCAN_RECORDS_MAX)? {
-                for (task, schedule) in history.schedules.iter().filter(|(_, schedule)| schedule.served_until <= now) {
+                for (task, schedule) in
+                    history.schedules.iter().filter(|(_, schedule)| schedule.served_until <= now)
+                {
                     let after = schedule.served_until;
-                    let due =
-                        next_time(&schedule.cron, &schedule.time_zone, after.0).map(Timestamp).map_err(|error| error.to_string());
-                    let left = due.as_ref().map_or(Duration::ZERO, |due| due.since(now).as_duration());
+                    let due = next_time(&schedule.cron, &schedule.time_zone, after.0)
+                        .map(Timestamp)
+                        .map_err(|error| error.to_string());
+                    let left =
+                        due.as_ref().map_or(Duration::ZERO, |due| due.since(now).as_duration());
                     wait = wait.min(left);
-                    let is_busy = history.runs.iter().any(|(id, name)| name == task && history.open.contains(id));
+                    let is_busy = history
+                        .runs
+                        .iter()
+                        .any(|(id, name)| name == task && history.open.contains(id));
                     if left.is_zero() && !is_busy {
-                        let (environment, pipeline, task) = (history.environment.clone(), history.pipeline.clone(), task.clone());
-                        actions.push(TaskAction::RunScheduled { environment, pipeline, task, after, due }.into());
+                        let (environment, pipeline, task) =
+                            (history.environment.clone(), history.pipeline.clone(), task.clone());
+                        actions.push(
+                            TaskAction::RunScheduled { environment, pipeline, task, after, due }
+                                .into(),
+                        );
                     }
                 }
             }
@@ -56,7 +78,10 @@ impl CalendarTask {
     }
 }
 
-fn due_windows(Environment { name: environment, policy, .. }: Environment, now: Timestamp) -> impl Iterator<Item = Action> {
+fn due_windows(
+    Environment { name: environment, policy, .. }: Environment,
+    now: Timestamp,
+) -> impl Iterator<Item = Action> {
     policy.freeze_windows.into_iter().filter_map(move |window| {
         let is_over = now >= window.period.until;
         if !is_over && (window.is_open || now < window.period.from) {
@@ -83,7 +108,9 @@ impl PeriodicTask for CalendarTask {
         for action in actions {
             match context.propose(Self::NAME, action).await {
                 // One deployment must not keep the others waiting.
-                Err(ProposeError::Rejected(rejection)) => tracing::warn!(%rejection, "failed to take a step that is due"),
+                Err(ProposeError::Rejected(rejection)) => {
+                    tracing::warn!(%rejection, "failed to take a step that is due")
+                }
                 proposed => drop(proposed?),
             }
         }

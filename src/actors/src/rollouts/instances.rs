@@ -1,12 +1,14 @@
-//! Looks after instances between rollouts: it moves those of lost targets, and has unhealthy ones replaced. The rules are
-//! `model::rollout::selection` and `model::rollout::healing`.
+//! Looks after instances between rollouts: it moves those of lost targets, and has unhealthy ones
+//! replaced. The rules are `model::rollout::selection` and `model::rollout::healing`.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     time::Duration,
 };
 
-use crate::supervision::{leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError};
+use crate::supervision::{
+    leader_context::LeaderContext, periodic::PeriodicTask, reconciler::ReconcileError,
+};
 use swell_model::{
     command::EnvironmentAction,
     fleet::members,
@@ -29,13 +31,23 @@ pub(crate) struct InstancesTask {
 }
 
 impl InstancesTask {
-    fn due<T: ReadTables>(&mut self, tables: &T, now: Timestamp) -> Result<Vec<EnvironmentAction>, TablesError> {
-        let (mut before, mut environments, mut actions) = (std::mem::take(&mut self.unhealthy), BTreeMap::new(), Vec::new());
+    fn due<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        now: Timestamp,
+    ) -> Result<Vec<EnvironmentAction>, TablesError> {
+        let (mut before, mut environments, mut actions) =
+            (std::mem::take(&mut self.unhealthy), BTreeMap::new(), Vec::new());
         for deployment in tables.scan::<Deployment>(&Scan::all(), SCAN_RECORDS_MAX)? {
             let (name, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
             // The start of a rollout makes the first choice.
-            if !deployment.chosen.is_empty() && selection::choose(tables, &deployment)? != deployment.chosen {
-                actions.push(EnvironmentAction::MoveInstances { name: name.clone(), pipeline: pipeline.clone() });
+            if !deployment.chosen.is_empty()
+                && selection::choose(tables, &deployment)? != deployment.chosen
+            {
+                actions.push(EnvironmentAction::MoveInstances {
+                    name: name.clone(),
+                    pipeline: pipeline.clone(),
+                });
             }
             let members = match environments.entry(name.clone()) {
                 Entry::Occupied(known) => known.into_mut(),
@@ -43,7 +55,12 @@ impl InstancesTask {
             };
             let key = (name.clone(), pipeline.clone());
             let since = before.remove(&key).unwrap_or_default();
-            let targets = self.unhealthy.entry(key).or_insert(since).overdue(tables, &deployment, members, now)?;
+            let targets = self.unhealthy.entry(key).or_insert(since).overdue(
+                tables,
+                &deployment,
+                members,
+                now,
+            )?;
             if !targets.is_empty() && healing::next_round(&deployment, now).is_some() {
                 actions.push(EnvironmentAction::Heal { name, pipeline, targets });
             }

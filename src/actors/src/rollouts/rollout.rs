@@ -1,5 +1,6 @@
-//! One rollout: asks `model::rollout::decide` what to do next, proposes it, and measures how long the present gate has been watched. Sleeps
-//! until a change concerns the rollout, until its time has come, or until its checks are to be read again.
+//! One rollout: asks `model::rollout::decide` what to do next, proposes it, and measures how long
+//! the present gate has been watched. Sleeps until a change concerns the rollout, until its time
+//! has come, or until its checks are to be read again.
 
 mod checks;
 mod gates;
@@ -24,7 +25,9 @@ use swell_model::{
     rollout::{
         BlockReason, Rollout, RolloutHead, Stage, StageClock, WaitReason,
         checks::is_checked,
-        decide::{Conditions, Cooldown, awaits_members, next, next_due, promotion_step, start_or_reject},
+        decide::{
+            Conditions, Cooldown, awaits_members, next, next_due, promotion_step, start_or_reject,
+        },
     },
     tables::{ReadTables, TablesError, key},
     units::Millis,
@@ -63,7 +66,11 @@ impl RolloutReconciler {
     }
 
     /// The action that follows from the checks of the present step, at `now` of a monotonic clock.
-    async fn check(&mut self, context: &LeaderContext, now: Millis) -> Result<Option<RolloutAction>, TablesError> {
+    async fn check(
+        &mut self,
+        context: &LeaderContext,
+        now: Millis,
+    ) -> Result<Option<RolloutAction>, TablesError> {
         let head: Option<RolloutHead> = context.node.view().get(&key(self.id.0))?;
         let kept = self.checks.take();
         let Some(head) = head.filter(is_checked) else { return Ok(None) };
@@ -75,7 +82,8 @@ impl RolloutReconciler {
         self.checks.insert(checks).next(context, &head, (elapsed, now)).await
     }
 
-    /// Reads the rollout, and its targets where a decision is due. The rest is as for [`RolloutReconciler::step`].
+    /// Reads the rollout, and its targets where a decision is due. The rest is as for
+    /// [`RolloutReconciler::step`].
     fn step_unless_cooling<T: ReadTables>(
         &mut self,
         tables: &T,
@@ -83,22 +91,28 @@ impl RolloutReconciler {
         clocks: (Millis, Millis),
     ) -> Result<Step, TablesError> {
         let head: Option<RolloutHead> = tables.get(&key(self.id.0))?;
-        let Some(head) = head.filter(|head| !head.state.is_end()) else { return Ok(Step::Wait(Requeue::Done)) };
-        if let Some(left) = self.cooldown.as_ref().and_then(|cooldown| cooldown.left(&head, clocks.0)) {
+        let Some(head) = head.filter(|head| !head.state.is_end()) else {
+            return Ok(Step::Wait(Requeue::Done));
+        };
+        if let Some(left) =
+            self.cooldown.as_ref().and_then(|cooldown| cooldown.left(&head, clocks.0))
+        {
             return Ok(Step::Wait(Requeue::After(left.as_duration())));
         }
         let rollout = Rollout::with_head(tables, head)?;
         let step = self.step(tables, &rollout, presence, clocks)?;
         self.cooldown = match &step {
-            Step::Wait(Requeue::After(wait)) => Some(Cooldown::new(&rollout, clocks.0, Some(Millis(wait.as_millis() as u64)))),
+            Step::Wait(Requeue::After(wait)) => {
+                Some(Cooldown::new(&rollout, clocks.0, Some(Millis(wait.as_millis() as u64))))
+            }
             Step::Wait(_) => Some(Cooldown::new(&rollout, clocks.0, None)),
             _ => None,
         };
         Ok(step)
     }
 
-    /// Decides the next step at `now` of a monotonic clock, by which the leader has led for `led_for`. `presence` are the connected and the
-    /// lost targets.
+    /// Decides the next step at `now` of a monotonic clock, by which the leader has led for
+    /// `led_for`. `presence` are the connected and the lost targets.
     fn step<T: ReadTables>(
         &mut self,
         tables: &T,
@@ -155,13 +169,18 @@ impl Reconciler for RolloutReconciler {
                 Step::Plan(rollout) => {
                     let mut secret = Digest::default();
                     getrandom::fill(&mut secret.0).map_err(ReconcileError::Random)?;
-                    let Some(action) = blocking(move || start_or_reject(&view, &rollout, secret)).await else {
+                    let Some(action) =
+                        blocking(move || start_or_reject(&view, &rollout, secret)).await
+                    else {
                         return Ok(Requeue::Done);
                     };
                     match context.propose(Self::NAME, action?).await {
                         Ok(_) => {}
-                        // A fleet that changes all the time makes plans outdated: no failure, and no reason to plan without a pause.
-                        Err(ProposeError::Rejected(Rejection::PlanOutdated(_))) => return Ok(Requeue::After(PLAN_AGAIN_AFTER)),
+                        // A fleet that changes all the time makes plans outdated: no failure, and
+                        // no reason to plan without a pause.
+                        Err(ProposeError::Rejected(Rejection::PlanOutdated(_))) => {
+                            return Ok(Requeue::After(PLAN_AGAIN_AFTER));
+                        }
                         Err(error) => return Err(error.into()),
                     }
                 }
@@ -171,8 +190,12 @@ impl Reconciler for RolloutReconciler {
                     }
                     return Ok(Requeue::After(PLAN_AGAIN_AFTER));
                 }
-                Step::Wait(Requeue::OnChange) if self.checks.is_some() => return Ok(Requeue::After(READ_EVERY)),
-                Step::Wait(Requeue::After(wait)) if self.checks.is_some() => return Ok(Requeue::After(wait.min(READ_EVERY))),
+                Step::Wait(Requeue::OnChange) if self.checks.is_some() => {
+                    return Ok(Requeue::After(READ_EVERY));
+                }
+                Step::Wait(Requeue::After(wait)) if self.checks.is_some() => {
+                    return Ok(Requeue::After(wait.min(READ_EVERY)));
+                }
                 Step::Wait(requeue) => return Ok(requeue),
             }
         }
@@ -194,8 +217,8 @@ mod tests {
     /// Time that the tests let pass.
     const HOUR: Millis = Millis::from_secs(3600);
 
-    /// Carries out what the reconciler wants for an hour in which nothing else happens. Returns how many records it read and how many
-    /// commands it proposed after it first waited.
+    /// Carries out what the reconciler wants for an hour in which nothing else happens. Returns how
+    /// many records it read and how many commands it proposed after it first waited.
     fn idle_hour(world: &mut World, id: RolloutId) -> (usize, usize) {
         let (mut reconciler, mut now) = (RolloutReconciler::new(id), Millis(0));
         let (mut reads, mut proposals, mut has_waited) = (0, 0, false);
@@ -243,7 +266,8 @@ mod tests {
         // It leaves the canary out first.
         let mut left_out = RolloutReconciler::new(id);
         let presence = (RoaringBitmap::new(), world.members());
-        let step = left_out.step(&world.tables, &world.rollout(id), presence, (Millis(0), HOUR)).unwrap();
+        let step =
+            left_out.step(&world.tables, &world.rollout(id), presence, (Millis(0), HOUR)).unwrap();
         let Step::Propose(action) = step else { panic!("{step:?}") };
         world.ok(action);
         assert_eq!(idle_hour(&mut world, id), (0, 0), "nobody is connected");
@@ -251,14 +275,17 @@ mod tests {
 
     #[test]
     fn progress_of_a_wave_is_not_each_time_a_reason_to_read_its_targets() {
-        let (mut world, file) = World::with_fleet(6, &FILE.replace(r#"[1, "50%", "100%"]"#, r#"["100%"]"#));
+        let (mut world, file) =
+            World::with_fleet(6, &FILE.replace(r#"[1, "50%", "100%"]"#, r#"["100%"]"#));
         let release = world.release(1, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();
         world.change_wave(id);
         let mut reconciler = RolloutReconciler::new(id);
         let mut at = |world: &World, millis| {
-            let (tables, presence) = (CountedReads::new(&world.tables), (world.members(), RoaringBitmap::new()));
-            let step = reconciler.step_unless_cooling(&tables, presence, (Millis(millis), HOUR)).unwrap();
+            let (tables, presence) =
+                (CountedReads::new(&world.tables), (world.members(), RoaringBitmap::new()));
+            let step =
+                reconciler.step_unless_cooling(&tables, presence, (Millis(millis), HOUR)).unwrap();
             (step, tables.reads())
         };
         assert!(matches!(at(&world, 0), (Step::Wait(_), reads) if reads > 1));
@@ -267,7 +294,13 @@ mod tests {
         assert!(matches!(at(&world, 20), (Step::Wait(_), reads) if reads > 1));
         world.report(1, Some(&release), Progress::Failed, false);
         let (step, _) = at(&world, 21);
-        assert!(matches!(step, Step::Propose(RolloutAction::RecordVerdict { verdict: Verdict::Fail, .. })), "{step:?}");
+        assert!(
+            matches!(
+                step,
+                Step::Propose(RolloutAction::RecordVerdict { verdict: Verdict::Fail, .. })
+            ),
+            "{step:?}"
+        );
     }
 
     #[test]
@@ -275,15 +308,22 @@ mod tests {
         let (mut world, id) = begun();
         world.change_wave(id);
         let release = world.rollout(id).release.clone();
-        world.wave_targets(id).iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+        world
+            .wave_targets(id)
+            .iter()
+            .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
         world.judge(id, Verdict::Pass).unwrap();
         let mut reconciler = RolloutReconciler::new(id);
         let mut at = |world: &World, secs| {
             let presence = (world.members(), RoaringBitmap::new());
-            reconciler.step(&world.tables, &world.rollout(id), presence, (Millis::from_secs(secs), HOUR)).unwrap()
+            reconciler
+                .step(&world.tables, &world.rollout(id), presence, (Millis::from_secs(secs), HOUR))
+                .unwrap()
         };
         assert_eq!(at(&world, 0), Step::Wait(Requeue::After(Duration::from_secs(5))));
-        let Step::Propose(record @ RolloutAction::RecordElapsed { .. }) = at(&world, 5) else { panic!("not recorded") };
+        let Step::Propose(record @ RolloutAction::RecordElapsed { .. }) = at(&world, 5) else {
+            panic!("not recorded")
+        };
         world.ok(record);
         assert_eq!(at(&world, 6), Step::Wait(Requeue::After(Duration::from_secs(4))));
         world.pass_checks(id).unwrap();

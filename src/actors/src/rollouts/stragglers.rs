@@ -1,5 +1,6 @@
-//! Targets that missed a rollout of one pipeline, or that are to restart: how long they have waited, and their next steps. How many may
-//! change at once is for `model::rollout::stragglers` and `model::rollout::restart_steps` to say.
+//! Targets that missed a rollout of one pipeline, or that are to restart: how long they have
+//! waited, and their next steps. How many may change at once is for `model::rollout::stragglers`
+//! and `model::rollout::restart_steps` to say.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +30,9 @@ pub(crate) struct Stragglers {
 pub(crate) struct NextSteps {
     /// At most two for each environment.
     pub actions: Vec<EnvironmentAction>,
-    /// Whether time alone may make a further step due: some of them or of the last step are connected, and nothing holds them. The end of
-    /// that changes the deployment, which wakes the pipeline.
+    /// Whether time alone may make a further step due: some of them or of the last step are
+    /// connected, and nothing holds them. The end of that changes the deployment, which wakes the
+    /// pipeline.
     pub is_more_expected: bool,
 }
 
@@ -39,16 +41,25 @@ impl Stragglers {
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn next<T: ReadTables>(&mut self, tables: &T, pipeline: &PipelineName) -> Result<NextSteps, TablesError> {
+    pub fn next<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        pipeline: &PipelineName,
+    ) -> Result<NextSteps, TablesError> {
         let now = Millis(awake_clock::now().as_millis() as u64);
-        let (mut steps, mut next) = (BTreeMap::new(), NextSteps { actions: Vec::new(), is_more_expected: false });
+        let (mut steps, mut next) =
+            (BTreeMap::new(), NextSteps { actions: Vec::new(), is_more_expected: false });
         let (mut batches, mut restarts) = (BTreeMap::new(), Vec::new());
-        for there in tables.scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)? {
-            let deployment: Option<Deployment> = tables.get(&deployment_key(&there.environment, pipeline))?;
+        for there in tables
+            .scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?
+        {
+            let deployment: Option<Deployment> =
+                tables.get(&deployment_key(&there.environment, pipeline))?;
             let Some(deployment) = deployment else { continue };
             if let Some(restart) = deployment.open_restart() {
                 let mut clock = self.batches.remove(&there.environment).unwrap_or_default();
-                let step = restart_steps::next(tables, &deployment, clock.elapsed(&restart.batch, now))?;
+                let step =
+                    restart_steps::next(tables, &deployment, clock.elapsed(&restart.batch, now))?;
                 restarts.extend(step);
                 next.is_more_expected = true;
                 batches.insert(there.environment.clone(), clock);
@@ -57,9 +68,14 @@ impl Stragglers {
                 continue;
             }
             next.is_more_expected |= !deployment.holds_stragglers()
-                && !connected_of(tables, &(&deployment.stragglers | &deployment.catching_up))?.is_empty();
+                && !connected_of(tables, &(&deployment.stragglers | &deployment.catching_up))?
+                    .is_empty();
             let mut clock = self.steps.remove(&there.environment).unwrap_or_default();
-            next.actions.extend(stragglers::next(tables, &deployment, clock.elapsed(&deployment.catching_up, now))?);
+            next.actions.extend(stragglers::next(
+                tables,
+                &deployment,
+                clock.elapsed(&deployment.catching_up, now),
+            )?);
             steps.insert(there.environment, clock);
         }
         // Last, since they take what stragglers leave of the limit when they are applied.
@@ -85,7 +101,9 @@ mod tests {
         let (mut world, file) = World::with_fleet(2, FILE);
         world.deployed(1, &file);
         world.put(&Deployment { catching_up: RoaringBitmap::from([0]), ..world.deployment() });
-        let is_more_expected = |world: &World| Stragglers::default().next(&world.tables, &name("shop")).unwrap().is_more_expected;
+        let is_more_expected = |world: &World| {
+            Stragglers::default().next(&world.tables, &name("shop")).unwrap().is_more_expected
+        };
         assert!(is_more_expected(&world));
         let release = world.release(2, &file);
         let rollout = world.start(&release, Purpose::Deploy).unwrap();

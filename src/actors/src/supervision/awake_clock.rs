@@ -1,12 +1,14 @@
-//! Time in which this process ran. While it was stopped, or its machine suspended or starved, it heard nobody and watched nothing: nobody
-//! was silent for that time, and no rollout proved itself in it. Knows nothing of what is measured.
+//! Time in which this process ran. While it was stopped, or its machine suspended or starved, it
+//! heard nobody and watched nothing: nobody was silent for that time, and no rollout proved itself
+//! in it. Knows nothing of what is measured.
 
 use std::{
     sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-/// The most that counts between two readings. Each server reads it every second (`gateway_sessions`).
+/// The most that counts between two readings. Each server reads it every second
+/// (`gateway_sessions`).
 const GAP_MAX: Duration = Duration::from_secs(5);
 
 static CLOCK: Mutex<Clock> = Mutex::new(Clock { read_at: None, awake: Duration::ZERO });
@@ -18,7 +20,8 @@ struct Clock {
 
 impl Clock {
     fn read(&mut self, now: Instant) -> Duration {
-        let passed = self.read_at.map_or(Duration::ZERO, |before| now.saturating_duration_since(before));
+        let passed =
+            self.read_at.map_or(Duration::ZERO, |before| now.saturating_duration_since(before));
         self.read_at = Some(now);
         self.awake += passed.min(GAP_MAX);
         self.awake
@@ -38,8 +41,14 @@ mod tests {
     fn time_in_which_the_process_was_stopped_does_not_count() {
         let (start, mut clock) = (Instant::now(), Clock { read_at: None, awake: Duration::ZERO });
         for second in 0..=60 {
-            assert_eq!(clock.read(start + Duration::from_secs(second)), Duration::from_secs(second));
+            assert_eq!(
+                clock.read(start + Duration::from_secs(second)),
+                Duration::from_secs(second)
+            );
         }
-        assert_eq!(clock.read(start + Duration::from_secs(3600)), Duration::from_secs(60) + GAP_MAX);
+        assert_eq!(
+            clock.read(start + Duration::from_secs(3600)),
+            Duration::from_secs(60) + GAP_MAX
+        );
     }
 }

@@ -5,18 +5,23 @@ use std::sync::Arc;
 use ractor::{ActorCell, SpawnErr};
 
 use crate::{
-    builds::{build::BuildReconciler, commit_statuses::StatusReconciler, cron::CronReconciler, scheduler::SchedulerReconciler},
+    builds::{
+        build::BuildReconciler, commit_statuses::StatusReconciler, cron::CronReconciler,
+        scheduler::SchedulerReconciler,
+    },
     cluster::{
         membership::{ChainsTask, MembershipReconciler},
         notifier::NotifierTask,
     },
     fleet::certificates::CertificatesTask,
     housekeeping::{
-        archiver::Archiver, cleanup::CleanupReconciler, retention::RetentionTask, sweep::SweepTask, water_marks::WaterMarksTask,
+        archiver::Archiver, cleanup::CleanupReconciler, retention::RetentionTask, sweep::SweepTask,
+        water_marks::WaterMarksTask,
     },
     pushes::{bundles::BundlesTask, pipeline::PipelineReconciler, trigger::TriggerReconciler},
     rollouts::{
-        calendar::CalendarTask, failing_requests::FailingRequestsTask, instances::InstancesTask, rollout::RolloutReconciler,
+        calendar::CalendarTask, failing_requests::FailingRequestsTask, instances::InstancesTask,
+        rollout::RolloutReconciler,
     },
     supervision::{
         leader_context::LeaderContext,
@@ -73,9 +78,10 @@ impl Controller {
             | Controller::Calendar
             | Controller::Certificates
             | Controller::Notifier(_) => Subject::Cluster,
-            Controller::Cron(name) | Controller::Pipeline(name) | Controller::Trigger(name) | Controller::Statuses(name) => {
-                Subject::Pipeline(name.clone())
-            }
+            Controller::Cron(name)
+            | Controller::Pipeline(name)
+            | Controller::Trigger(name)
+            | Controller::Statuses(name) => Subject::Pipeline(name.clone()),
             Controller::Build(id) => Subject::Build(*id),
             Controller::Rollout(id) => Subject::Rollout(*id),
         }
@@ -87,33 +93,80 @@ impl Controller {
     }
 
     /// Starts the actor.
-    pub async fn spawn(&self, context: Arc<LeaderContext>, supervisor: ActorCell) -> Result<Waker, SpawnErr> {
+    pub async fn spawn(
+        &self,
+        context: Arc<LeaderContext>,
+        supervisor: ActorCell,
+    ) -> Result<Waker, SpawnErr> {
         match self {
-            Controller::Scheduler => reconciler::spawn(SchedulerReconciler::default(), context, supervisor).await,
-            Controller::Membership => reconciler::spawn(MembershipReconciler, context, supervisor).await,
-            Controller::Chains => reconciler::spawn(Periodic::new(ChainsTask::default()), context, supervisor).await,
-            Controller::Archiver => reconciler::spawn(Periodic::new(Archiver::of_leader(&context)), context, supervisor).await,
-            Controller::Retention => reconciler::spawn(Periodic::new(RetentionTask), context, supervisor).await,
-            Controller::WaterMarks => reconciler::spawn(Periodic::new(WaterMarksTask::default()), context, supervisor).await,
-            Controller::Cleanup => reconciler::spawn(CleanupReconciler, context, supervisor).await,
-            Controller::Sweep => reconciler::spawn(Periodic::new(SweepTask::default()), context, supervisor).await,
-            Controller::Bundles => reconciler::spawn(Periodic::new(BundlesTask::default()), context, supervisor).await,
-            Controller::FailingRequests => {
-                reconciler::spawn(Periodic::new(FailingRequestsTask::default()), context, supervisor).await
+            Controller::Scheduler => {
+                reconciler::spawn(SchedulerReconciler::default(), context, supervisor).await
             }
-            Controller::Instances => reconciler::spawn(Periodic::new(InstancesTask::default()), context, supervisor).await,
-            Controller::Calendar => reconciler::spawn(Periodic::new(CalendarTask::default()), context, supervisor).await,
-            Controller::Certificates => reconciler::spawn(Periodic::new(CertificatesTask::default()), context, supervisor).await,
+            Controller::Membership => {
+                reconciler::spawn(MembershipReconciler, context, supervisor).await
+            }
+            Controller::Chains => {
+                reconciler::spawn(Periodic::new(ChainsTask::default()), context, supervisor).await
+            }
+            Controller::Archiver => {
+                reconciler::spawn(Periodic::new(Archiver::of_leader(&context)), context, supervisor)
+                    .await
+            }
+            Controller::Retention => {
+                reconciler::spawn(Periodic::new(RetentionTask), context, supervisor).await
+            }
+            Controller::WaterMarks => {
+                reconciler::spawn(Periodic::new(WaterMarksTask::default()), context, supervisor)
+                    .await
+            }
+            Controller::Cleanup => reconciler::spawn(CleanupReconciler, context, supervisor).await,
+            Controller::Sweep => {
+                reconciler::spawn(Periodic::new(SweepTask::default()), context, supervisor).await
+            }
+            Controller::Bundles => {
+                reconciler::spawn(Periodic::new(BundlesTask::default()), context, supervisor).await
+            }
+            Controller::FailingRequests => {
+                reconciler::spawn(
+                    Periodic::new(FailingRequestsTask::default()),
+                    context,
+                    supervisor,
+                )
+                .await
+            }
+            Controller::Instances => {
+                reconciler::spawn(Periodic::new(InstancesTask::default()), context, supervisor)
+                    .await
+            }
+            Controller::Calendar => {
+                reconciler::spawn(Periodic::new(CalendarTask::default()), context, supervisor).await
+            }
+            Controller::Certificates => {
+                reconciler::spawn(Periodic::new(CertificatesTask::default()), context, supervisor)
+                    .await
+            }
             Controller::Notifier(place) => {
                 let task = NotifierTask::new(Arc::clone(&context.receivers[*place]));
                 reconciler::spawn(Periodic::new(task), context, supervisor).await
             }
-            Controller::Pipeline(name) => reconciler::spawn(PipelineReconciler::new(name.clone()), context, supervisor).await,
-            Controller::Cron(name) => reconciler::spawn(CronReconciler(name.clone()), context, supervisor).await,
-            Controller::Trigger(name) => reconciler::spawn(TriggerReconciler::new(name.clone()), context, supervisor).await,
-            Controller::Statuses(name) => reconciler::spawn(StatusReconciler::new(name.clone()), context, supervisor).await,
-            Controller::Build(id) => reconciler::spawn(BuildReconciler::new(*id), context, supervisor).await,
-            Controller::Rollout(id) => reconciler::spawn(RolloutReconciler::new(*id), context, supervisor).await,
+            Controller::Pipeline(name) => {
+                reconciler::spawn(PipelineReconciler::new(name.clone()), context, supervisor).await
+            }
+            Controller::Cron(name) => {
+                reconciler::spawn(CronReconciler(name.clone()), context, supervisor).await
+            }
+            Controller::Trigger(name) => {
+                reconciler::spawn(TriggerReconciler::new(name.clone()), context, supervisor).await
+            }
+            Controller::Statuses(name) => {
+                reconciler::spawn(StatusReconciler::new(name.clone()), context, supervisor).await
+            }
+            Controller::Build(id) => {
+                reconciler::spawn(BuildReconciler::new(*id), context, supervisor).await
+            }
+            Controller::Rollout(id) => {
+                reconciler::spawn(RolloutReconciler::new(*id), context, supervisor).await
+            }
         }
     }
 }

@@ -12,14 +12,18 @@ use crate::{
     builds::runner_liveness::RunnerLiveness,
     fleet::{absence_clock::AbsenceClock, sessions::Sessions},
     pushes::{push_reads::PushReads, remotes::Remotes, skipped_pushes::SkippedPushes},
-    supervision::{leader_projections::LeaderProjections, task_failures::TaskFailures, threads::Threads},
+    supervision::{
+        leader_projections::LeaderProjections, task_failures::TaskFailures, threads::Threads,
+    },
 };
 use swell_artifacts::store::ContentStore;
 use swell_model::{
     archive::decide::ArchiveSettings,
     cluster::Epoch,
     command::{Action, Outcome},
-    interfaces::{CertificateOrders, GateClient, NotificationReceiver, Proposal, ProposeError, Proposer},
+    interfaces::{
+        CertificateOrders, GateClient, NotificationReceiver, Proposal, ProposeError, Proposer,
+    },
     principal::Principal,
 };
 use swell_raft::{Node, View};
@@ -31,7 +35,8 @@ const SHOWN_WITHIN: Duration = Duration::from_secs(5);
 /// Reconciliations that read state at once. They read synchronously, some for half a second.
 const RECONCILER_THREADS: usize = 4;
 
-/// Builds that pipelines request at once. A push may concern thousands of them, and a rollback that somebody asks for waits behind these.
+/// Builds that pipelines request at once. A push may concern thousands of them, and a rollback that
+/// somebody asks for waits behind these.
 const BUILD_REQUESTS_MAX: usize = 100;
 
 /// What a leader is started with.
@@ -131,8 +136,9 @@ impl LeaderContext {
         self.projections.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The targets whose agents are connected to any server, and those that are lost, with a view of state that is not older. A target
-    /// counts as connected once its reports are applied, which an older view may lack.
+    /// The targets whose agents are connected to any server, and those that are lost, with a view
+    /// of state that is not older. A target counts as connected once its reports are applied, which
+    /// an older view may lack.
     pub fn presence_and_view(&self) -> ((RoaringBitmap, RoaringBitmap), View) {
         let presence = {
             let projections = self.projections();
@@ -154,13 +160,21 @@ impl LeaderContext {
     /// Waits until the projections show what was applied up to `index`.
     pub async fn wait_until_applied(&self, index: u64) {
         let mut applied = self.applied.subscribe();
-        if tokio::time::timeout(SHOWN_WITHIN, applied.wait_for(|applied| *applied >= index)).await.is_err() {
+        if tokio::time::timeout(SHOWN_WITHIN, applied.wait_for(|applied| *applied >= index))
+            .await
+            .is_err()
+        {
             tracing::warn!(index, "projections of the leader lag behind");
         }
     }
 
-    /// Proposes as `actor`, in this epoch. Tests let an actor panic just after, when the step is agreed and the actor has not noted it.
-    pub async fn propose(&self, actor: &str, action: impl Into<Action>) -> Result<Outcome, ProposeError> {
+    /// Proposes as `actor`, in this epoch. Tests let an actor panic just after, when the step is
+    /// agreed and the actor has not noted it.
+    pub async fn propose(
+        &self,
+        actor: &str,
+        action: impl Into<Action>,
+    ) -> Result<Outcome, ProposeError> {
         self.propose_for(Principal::system(actor), actor, action).await
     }
 
@@ -192,8 +206,8 @@ pub(crate) mod tests {
     use crate::leader::Leader;
     use swell_artifacts::store::{Embedded, EmbeddedOptions};
     use swell_model::{
-        apply::testing::info, command::FleetAction, fleet::connected, interfaces::QueryError, trigger::testing::AnyStatus,
-        units::Millis,
+        apply::testing::info, command::FleetAction, fleet::connected, interfaces::QueryError,
+        trigger::testing::AnyStatus, units::Millis,
     };
     use swell_repositories::RaftPushSink;
 
@@ -203,7 +217,12 @@ pub(crate) mod tests {
     struct NoGates;
 
     impl GateClient for NoGates {
-        fn check(&self, _: std::net::SocketAddr, _: &str, _: &str) -> BoxFuture<'static, Result<(), String>> {
+        fn check(
+            &self,
+            _: std::net::SocketAddr,
+            _: &str,
+            _: &str,
+        ) -> BoxFuture<'static, Result<(), String>> {
             Box::pin(future::err("connection refused".to_owned()))
         }
 
@@ -216,18 +235,38 @@ pub(crate) mod tests {
     pub(crate) async fn arguments(dir: &Path) -> LeaderArguments {
         let node = Node::start(swell_raft::Options::new(dir.join("node"), 1)).await.unwrap();
         let mut leadership = node.leadership();
-        let term = timeout(WAIT_MAX, leadership.wait_for(|now| now.is_leader)).await.unwrap().unwrap().term;
-        let content: Arc<dyn ContentStore> =
-            Arc::new(Embedded::open(dir.join("content"), EmbeddedOptions::default()).await.unwrap());
-        let sink = RaftPushSink { node: node.clone(), proposer: Arc::new(node.clone()), content: Arc::clone(&content) };
+        let term = timeout(WAIT_MAX, leadership.wait_for(|now| now.is_leader))
+            .await
+            .unwrap()
+            .unwrap()
+            .term;
+        let content: Arc<dyn ContentStore> = Arc::new(
+            Embedded::open(dir.join("content"), EmbeddedOptions::default()).await.unwrap(),
+        );
+        let sink = RaftPushSink {
+            node: node.clone(),
+            proposer: Arc::new(node.clone()),
+            content: Arc::clone(&content),
+        };
         LeaderArguments {
             epoch: Epoch(term),
             server: 1,
-            sessions: Sessions::start(node.clone(), 1, Arc::clone(&content), &Threads::start("actors", 1).unwrap()).0,
+            sessions: Sessions::start(
+                node.clone(),
+                1,
+                Arc::clone(&content),
+                &Threads::start("actors", 1).unwrap(),
+            )
+            .0,
             runners: Arc::new(RunnerLiveness::new()),
-            repositories: HostedRepositories::open(dir.join("repositories"), Arc::new(sink)).await.unwrap(),
+            repositories: HostedRepositories::open(dir.join("repositories"), Arc::new(sink))
+                .await
+                .unwrap(),
             commits: Commits::new(node.clone(), None),
-            remotes: Arc::new(Remotes::new(swell_git::Mirrors::open(dir.join("mirrors")).await.unwrap(), Arc::new(AnyStatus))),
+            remotes: Arc::new(Remotes::new(
+                swell_git::Mirrors::open(dir.join("mirrors")).await.unwrap(),
+                Arc::new(AnyStatus),
+            )),
             archive: ArchiveSettings::default(),
             receivers: Vec::new(),
             gates: Arc::new(NoGates),
@@ -269,7 +308,15 @@ pub(crate) mod tests {
         let node = arguments.node.clone();
         apply(&node, FleetAction::Join { info: info(0) }).await;
         let (connected_before, none) = (RoaringBitmap::from([0]), RoaringBitmap::new());
-        apply(&node, FleetAction::RecordPresence { server: 1, connected: connected_before, disconnected: none.clone() }).await;
+        apply(
+            &node,
+            FleetAction::RecordPresence {
+                server: 1,
+                connected: connected_before,
+                disconnected: none.clone(),
+            },
+        )
+        .await;
         let (leader, ended) = Actor::spawn(None, Leader, arguments).await.unwrap();
         assert_eq!(connected(&node.view()).unwrap(), none);
         leader.stop(None);

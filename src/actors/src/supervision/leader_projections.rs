@@ -1,5 +1,6 @@
-//! What a leader knows of state without reading it: the queue, open rollouts, who is connected or lost, which pipelines a repository has. Says whom
-//! changes affect. Knows nothing of the actors themselves.
+//! What a leader knows of state without reading it: the queue, open rollouts, who is connected or
+//! lost, which pipelines a repository has. Says whom changes affect. Knows nothing of the actors
+//! themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,10 +69,14 @@ impl LeaderProjections {
 
     /// Takes a batch in and says whom it affects.
     pub fn update(&mut self, batch: &AppliedBatch) -> Affected {
-        let mut affected =
-            Affected { scheduler: self.queue.update(batch), presence: self.presence.update(batch), ..Affected::default() };
-        affected.servers =
-            batch.events.iter().any(|event| event.subject == Subject::Cluster && event.data.contains_key(&DataKey::Server));
+        let mut affected = Affected {
+            scheduler: self.queue.update(batch),
+            presence: self.presence.update(batch),
+            ..Affected::default()
+        };
+        affected.servers = batch.events.iter().any(|event| {
+            event.subject == Subject::Cluster && event.data.contains_key(&DataKey::Server)
+        });
         self.rollouts.update(batch);
         self.moved_refs.update(batch);
         let mut pushed = BTreeSet::new();
@@ -92,7 +97,11 @@ impl LeaderProjections {
         match change {
             Change::Pipeline(pipeline) => {
                 // Its source may be another one now.
-                if !self.pipelines.get(&pipeline.source).is_some_and(|of_source| of_source.contains_key(&pipeline.name)) {
+                if !self
+                    .pipelines
+                    .get(&pipeline.source)
+                    .is_some_and(|of_source| of_source.contains_key(&pipeline.name))
+                {
                     self.remove_pipeline(&pipeline.name);
                 }
                 self.add_pipeline(pipeline);
@@ -119,7 +128,9 @@ impl LeaderProjections {
                 affected.rollouts.insert(rollout.id, !rollout.state.is_end());
             }
             Change::Deployment(deployment)
-                if deployment.is_catching_up() || deployment.open_restart().is_some() || deployment.warm_until().is_some() =>
+                if deployment.is_catching_up()
+                    || deployment.open_restart().is_some()
+                    || deployment.warm_until().is_some() =>
             {
                 affected.pipelines.insert(deployment.pipeline.clone());
             }
@@ -133,7 +144,10 @@ impl LeaderProjections {
     }
 
     fn add_pipeline(&mut self, pipeline: &Pipeline) {
-        self.pipelines.entry(pipeline.source.clone()).or_default().insert(pipeline.name.clone(), pipeline.file.clone());
+        self.pipelines
+            .entry(pipeline.source.clone())
+            .or_default()
+            .insert(pipeline.name.clone(), pipeline.file.clone());
     }
 
     /// The pipeline files of a repository's pipelines.
@@ -176,9 +190,16 @@ mod tests {
         assert_eq!(last(&mut projections, &world).rollouts, BTreeMap::from([(id, true)]));
         world.connect(1, &RoaringBitmap::from([0, 1]));
         let affected = last(&mut projections, &world);
-        assert_eq!((affected.presence, affected.rollouts), (RoaringBitmap::from([2, 3]), BTreeMap::from([(id, true)])));
+        assert_eq!(
+            (affected.presence, affected.rollouts),
+            (RoaringBitmap::from([2, 3]), BTreeMap::from([(id, true)]))
+        );
 
         world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
-        assert_eq!(last(&mut projections, &world).rollouts.get(&id), Some(&false), "one that ended is not spawned again");
+        assert_eq!(
+            last(&mut projections, &world).rollouts.get(&id),
+            Some(&false),
+            "one that ended is not spawned again"
+        );
     }
 }

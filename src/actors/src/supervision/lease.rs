@@ -1,5 +1,6 @@
-//! Whether this server is in touch with the majority, which it proves to itself by linearizable reads. That it knows a leader proves
-//! nothing: a server that is cut off may go on believing in one, or in itself. Knows nothing of what ends with the lease.
+//! Whether this server is in touch with the majority, which it proves to itself by linearizable
+//! reads. That it knows a leader proves nothing: a server that is cut off may go on believing in
+//! one, or in itself. Knows nothing of what ends with the lease.
 
 use std::time::Duration;
 
@@ -46,7 +47,9 @@ pub(crate) async fn renew(node: Node, lease: watch::Sender<Lease>) -> Result<(),
             }
             continue;
         };
-        if lease.send_replace(Lease::Held { revision: Cluster::load(&view)?.revision }) == Lease::Expired {
+        if lease.send_replace(Lease::Held { revision: Cluster::load(&view)?.revision })
+            == Lease::Expired
+        {
             tracing::info!("in touch with the majority again");
         }
         drop(view);

@@ -1,5 +1,5 @@
-//! The leader's actors that time alone makes due: whoever wakes one early, its task runs only when its time has come. Knows nothing of what
-//! the tasks do.
+//! The leader's actors that time alone makes due: whoever wakes one early, its task runs only when
+//! its time has come. Knows nothing of what the tasks do.
 
 use std::time::{Duration, Instant};
 
@@ -16,9 +16,12 @@ pub(crate) trait PeriodicTask: Send + Sync + 'static {
     /// How long after the actor was started the task runs first.
     const FIRST_AFTER: Duration;
 
-    /// Does what is due, or a part of it: the actor must end soon when it is told to. Returns the time until the next run; zero where more is
-    /// due.
-    fn run(&mut self, context: &LeaderContext) -> impl Future<Output = Result<Duration, ReconcileError>> + Send;
+    /// Does what is due, or a part of it: the actor must end soon when it is told to. Returns the
+    /// time until the next run; zero where more is due.
+    fn run(
+        &mut self,
+        context: &LeaderContext,
+    ) -> impl Future<Output = Result<Duration, ReconcileError>> + Send;
 }
 
 /// Runs a task when it is due.

@@ -1,7 +1,9 @@
-//! The one shape of the leader's actors: compare state with what should be, take the step that follows, wait for a change or for a while.
+//! The one shape of the leader's actors: compare state with what should be, take the step that
+//! follows, wait for a change or for a while.
 //!
-//! A reconciliation is caused by a change that concerns the subject or by the timer that the last one asked for; however many causes pile
-//! up, one reconciliation serves them all, so the mailbox stays small.
+//! A reconciliation is caused by a change that concerns the subject or by the timer that the last
+//! one asked for; however many causes pile up, one reconciliation serves them all, so the mailbox
+//! stays small.
 
 use std::{
     marker::PhantomData,
@@ -51,13 +53,18 @@ pub(crate) trait Reconciler: Send + Sync + 'static {
     }
 
     /// Compares state with what should be and takes the step that follows.
-    fn reconcile(&mut self, context: &LeaderContext) -> impl Future<Output = Result<Requeue, ReconcileError>> + Send;
+    fn reconcile(
+        &mut self,
+        context: &LeaderContext,
+    ) -> impl Future<Output = Result<Requeue, ReconcileError>> + Send;
 }
 
-/// Before the first retry of a step that was refused, or while the cluster is busy; each further refusal doubles it.
+/// Before the first retry of a step that was refused, or while the cluster is busy; each further
+/// refusal doubles it.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Refusals in a row after which the actor fails, so that the supervisor backs off further and records why the subject stands still.
+/// Refusals in a row after which the actor fails, so that the supervisor backs off further and
+/// records why the subject stands still.
 const REJECTIONS_MAX: u32 = 4;
 
 /// Time to reconcile.
@@ -89,7 +96,8 @@ pub(crate) struct Waker {
 impl Waker {
     /// Makes it reconcile soon; at most one message waits.
     pub fn wake(&self) {
-        if !self.is_due.swap(true, Ordering::AcqRel) && self.actor.send_message(Reconcile).is_err() {
+        if !self.is_due.swap(true, Ordering::AcqRel) && self.actor.send_message(Reconcile).is_err()
+        {
             tracing::debug!(actor = %self.actor.get_id(), "actor that has stopped was woken");
         }
     }
@@ -108,7 +116,8 @@ pub(crate) async fn spawn<R: Reconciler>(
 ) -> Result<Waker, SpawnErr> {
     let is_due = Arc::new(AtomicBool::new(false));
     let arguments = (reconciler, context, Arc::clone(&is_due));
-    let (actor, _) = Actor::spawn_linked(None, ReconcilerActor(PhantomData), arguments, supervisor).await?;
+    let (actor, _) =
+        Actor::spawn_linked(None, ReconcilerActor(PhantomData), arguments, supervisor).await?;
     let waker = Waker { actor, is_due };
     waker.wake();
     Ok(waker)
@@ -124,7 +133,13 @@ impl<R: Reconciler> Actor for ReconcilerActor<R> {
         _: ActorRef<Reconcile>,
         (reconciler, context, is_due): Self::Arguments,
     ) -> Result<ReconcilerState<R>, ActorProcessingErr> {
-        Ok(ReconcilerState { reconciler: Some(reconciler), context, is_due, rejections: 0, timer: None })
+        Ok(ReconcilerState {
+            reconciler: Some(reconciler),
+            context,
+            is_due,
+            rejections: 0,
+            timer: None,
+        })
     }
 
     async fn handle(
@@ -137,13 +152,18 @@ impl<R: Reconciler> Actor for ReconcilerActor<R> {
         state.is_due.store(false, Ordering::Release);
         state.timer = None;
         swell_system::crash::panic_point(R::NAME);
-        let (Some(mut reconciler), context) = (state.reconciler.take(), Arc::clone(&state.context)) else { return Ok(()) };
+        let (Some(mut reconciler), context) = (state.reconciler.take(), Arc::clone(&state.context))
+        else {
+            return Ok(());
+        };
         let span = reconciler.span();
         let reconciling = async move {
             let outcome = reconciler.reconcile(&context).await;
             (reconciler, outcome)
         };
-        let Some((reconciler, outcome)) = state.context.threads.run(reconciling.instrument(span.clone())).await else {
+        let Some((reconciler, outcome)) =
+            state.context.threads.run(reconciling.instrument(span.clone())).await
+        else {
             return Ok(());
         };
         state.reconciler = Some(reconciler);
@@ -162,17 +182,26 @@ impl<R: Reconciler> Actor for ReconcilerActor<R> {
     }
 }
 
-/// When to reconcile after `outcome`. A step that is refused again and again is an error: state will not come to allow it by itself.
-fn requeue(outcome: Result<Requeue, ReconcileError>, rejections: &mut u32) -> Result<Requeue, ReconcileError> {
+/// When to reconcile after `outcome`. A step that is refused again and again is an error: state
+/// will not come to allow it by itself.
+fn requeue(
+    outcome: Result<Requeue, ReconcileError>,
+    rejections: &mut u32,
+) -> Result<Requeue, ReconcileError> {
     match outcome {
-        Err(ReconcileError::Propose(ProposeError::Rejected(rejection))) if *rejections < REJECTIONS_MAX => {
-            // Mostly state moved on between reading it and the proposal, or another leader took over.
+        Err(ReconcileError::Propose(ProposeError::Rejected(rejection)))
+            if *rejections < REJECTIONS_MAX =>
+        {
+            // Mostly state moved on between reading it and the proposal, or another leader took
+            // over.
             tracing::debug!(%rejection, in_a_row = *rejections + 1, "step rejected, trying again");
             let delay = RETRY_AFTER * (1 << *rejections);
             *rejections += 1;
             Ok(Requeue::After(delay))
         }
-        Err(ReconcileError::Propose(error)) if error.retryable() && !matches!(error, ProposeError::Rejected(_)) => {
+        Err(ReconcileError::Propose(error))
+            if error.retryable() && !matches!(error, ProposeError::Rejected(_)) =>
+        {
             tracing::warn!(%error, retry_in_ms = RETRY_AFTER.as_millis() as u64, "step not applied, retrying");
             Ok(Requeue::After(RETRY_AFTER))
         }
@@ -193,12 +222,17 @@ mod tests {
     #[test]
     fn step_that_is_always_rejected_backs_off_and_then_fails_with_the_rejection() {
         let rejected = || {
-            let rejection = Rejection::Invalid { what: "targets".to_owned(), why: "there is none".to_owned() };
+            let rejection =
+                Rejection::Invalid { what: "targets".to_owned(), why: "there is none".to_owned() };
             Err(ReconcileError::Propose(ProposeError::Rejected(rejection)))
         };
         let mut rejections = 0;
-        let delays: Vec<_> = (0..REJECTIONS_MAX).map(|_| requeue(rejected(), &mut rejections).unwrap()).collect();
-        assert_eq!(delays, [500, 1000, 2000, 4000].map(|millis| Requeue::After(Duration::from_millis(millis))));
+        let delays: Vec<_> =
+            (0..REJECTIONS_MAX).map(|_| requeue(rejected(), &mut rejections).unwrap()).collect();
+        assert_eq!(
+            delays,
+            [500, 1000, 2000, 4000].map(|millis| Requeue::After(Duration::from_millis(millis)))
+        );
         let error = requeue(rejected(), &mut rejections).unwrap_err();
         assert!(error.to_string().contains("there is none"), "{error}");
     }

@@ -1,5 +1,5 @@
-//! Restarting what failed: after a growing delay, for ever, because the work is still there. Whoever keeps failing is told loudly and
-//! lets the rest run.
+//! Restarting what failed: after a growing delay, for ever, because the work is still there.
+//! Whoever keeps failing is told loudly and lets the rest run.
 
 use std::time::{Duration, Instant};
 
@@ -38,11 +38,13 @@ impl Failures {
 
     /// Whether it fails again and again, also lately.
     pub fn is_failing(&self, now: Instant) -> bool {
-        self.in_a_row >= FAILING_FROM && self.last.is_some_and(|last| now.duration_since(last) <= FORGIVEN_AFTER)
+        self.in_a_row >= FAILING_FROM
+            && self.last.is_some_and(|last| now.duration_since(last) <= FORGIVEN_AFTER)
     }
 }
 
-/// Runs `task` in a task of its own, again and again after failures, until it ends without one or the returned handle is dropped.
+/// Runs `task` in a task of its own, again and again after failures, until it ends without one or
+/// the returned handle is dropped.
 pub(crate) fn keep_running<T, F, E>(name: &'static str, task: T) -> AbortOnDropHandle<()>
 where
     T: Fn() -> F + Send + Sync + 'static,
@@ -58,14 +60,23 @@ where
                 Err(error) => error.to_string(),
             };
             let delay = failures.count(Instant::now());
-            tracing::error!(name, error, retry_in_ms = delay.as_millis() as u64, "task failed, restarting it");
+            tracing::error!(
+                name,
+                error,
+                retry_in_ms = delay.as_millis() as u64,
+                "task failed, restarting it"
+            );
             tokio::time::sleep(delay).await;
         }
     }))
 }
 
-/// Runs `task` beside `actor`. When the task panics the actor stops, so that its supervisor starts both anew.
-pub(crate) fn beside<M: Message>(actor: ActorRef<M>, task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
+/// Runs `task` beside `actor`. When the task panics the actor stops, so that its supervisor starts
+/// both anew.
+pub(crate) fn beside<M: Message>(
+    actor: ActorRef<M>,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
         if let Err(error) = AbortOnDropHandle::new(tokio::spawn(task)).await {
             actor.stop(Some(error.to_string()));
@@ -74,7 +85,9 @@ pub(crate) fn beside<M: Message>(actor: ActorRef<M>, task: impl Future<Output = 
 }
 
 /// Runs `work` on a thread that may block; a panic there goes on here. `None`: the runtime stops.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => Some(done),
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

@@ -1,5 +1,6 @@
-//! Counts the failed runs of tasks that outlive their errors, so that the leader records them as it does actors that keep failing. Such a
-//! task runs too seldom for its supervisor to count restarts. Knows nothing of what the tasks do.
+//! Counts the failed runs of tasks that outlive their errors, so that the leader records them as it
+//! does actors that keep failing. Such a task runs too seldom for its supervisor to count restarts.
+//! Knows nothing of what the tasks do.
 
 use std::{
     collections::BTreeMap,
@@ -61,6 +62,9 @@ impl TaskFailures {
 
     /// The subjects of the tasks that keep failing, each with its error.
     pub fn failing(&self) -> Vec<(Subject, String)> {
-        self.lock().iter().filter_map(|((subject, _), failed)| Some((subject.clone(), failed.why.clone()?))).collect()
+        self.lock()
+            .iter()
+            .filter_map(|((subject, _), failed)| Some((subject.clone(), failed.why.clone()?)))
+            .collect()
     }
 }

@@ -1,13 +1,14 @@
-//! Threads of their own for some tasks, which then neither wait behind requests and sessions nor keep those waiting. Knows nothing of the
-//! tasks.
+//! Threads of their own for some tasks, which then neither wait behind requests and sessions nor
+//! keep those waiting. Knows nothing of the tasks.
 
 use std::{io, thread, time::Duration};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
-/// How long a thread of sessions pauses when it runs out of work. Frames that arrive meanwhile share one wake-up, which saves about a
-/// tenth of the processor time of an idle server. A thread that has been idle for longer answers at once.
+/// How long a thread of sessions pauses when it runs out of work. Frames that arrive meanwhile
+/// share one wake-up, which saves about a tenth of the processor time of an idle server. A thread
+/// that has been idle for longer answers at once.
 const IDLE_PAUSE: Duration = Duration::from_millis(2);
 
 /// A runtime that may be dropped anywhere; what still runs on it then is aborted.
@@ -22,14 +23,19 @@ impl Threads {
         Self::build(Builder::new_multi_thread().worker_threads(count).thread_name(name))
     }
 
-    /// Starts a thread for each core, on which tasks that other threads wake come before those that sockets wake: a session sends an abort
-    /// before the next one reads a report.
+    /// Starts a thread for each core, on which tasks that other threads wake come before those that
+    /// sockets wake: a session sends an abort before the next one reads a report.
     ///
     /// # Errors
     /// When the system allows no further thread.
     pub fn for_sessions() -> io::Result<Self> {
         let pause = || thread::sleep(IDLE_PAUSE);
-        Self::build(Builder::new_multi_thread().global_queue_interval(1).on_thread_park(pause).thread_name("agent-sessions"))
+        Self::build(
+            Builder::new_multi_thread()
+                .global_queue_interval(1)
+                .on_thread_park(pause)
+                .thread_name("agent-sessions"),
+        )
     }
 
     fn build(builder: &mut Builder) -> io::Result<Self> {
@@ -48,8 +54,12 @@ impl Threads {
         spawn()
     }
 
-    /// Runs `work` on them, and what it spawns. A panic there goes on here; `None`: they are stopping.
-    pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    /// Runs `work` on them, and what it spawns. A panic there goes on here; `None`: they are
+    /// stopping.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
         match AbortOnDropHandle::new(self.0.as_ref()?.spawn(work)).await {
             Ok(done) => Some(done),
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -97,7 +107,10 @@ mod tests {
         }
         assert_eq!(done.iter().count(), 1_000);
         let metrics = handle.metrics();
-        let parks = (0..metrics.num_workers()).map(|worker| metrics.worker_park_count(worker)).max().unwrap();
+        let parks = (0..metrics.num_workers())
+            .map(|worker| metrics.worker_park_count(worker))
+            .max()
+            .unwrap();
         let pauses = began.elapsed().as_millis() / IDLE_PAUSE.as_millis();
         // A thread may also wake for nothing, and then parks without a pause.
         assert!(u128::from(parks) <= 3 * pauses, "{parks} wake-ups in the time of {pauses} pauses");

@@ -1,7 +1,8 @@
 //! How instances leave: confirmed, drained, stopped, forgotten. Pure.
 //!
-//! An instance to which gateways may still send requests keeps running until a report that shows its departure is confirmed, however
-//! long there is no server: gateways that lost their servers too go on with the routes that they have.
+//! An instance to which gateways may still send requests keeps running until a report that shows
+//! its departure is confirmed, however long there is no server: gateways that lost their servers
+//! too go on with the routes that they have.
 
 use super::{
     step::Step,
@@ -26,7 +27,11 @@ pub(in super::super) fn departure_of(instance: &Instance, desired: &Desired) -> 
 }
 
 /// Whether `instance`, whose departure version `version` of the pipeline's report shows, may drain.
-pub(in super::super) fn is_confirmed(departure: Departure, version: u64, confirmed: Confirmed) -> bool {
+pub(in super::super) fn is_confirmed(
+    departure: Departure,
+    version: u64,
+    confirmed: Confirmed,
+) -> bool {
     match departure {
         Departure::Immediate | Departure::Confirmed => true,
         Departure::Acknowledged => confirmed.acknowledged >= version,
@@ -38,16 +43,20 @@ pub(in super::super) fn is_confirmed(departure: Departure, version: u64, confirm
 pub(in super::super) fn unconfirmed<'a>(view: &View<'a>) -> impl Iterator<Item = &'a Instance> {
     let observed = view.observed;
     let is_confirmed = |id: &u64| observed.get(id).is_some_and(|observed| observed.confirmed);
-    view.leaving().filter(move |instance| awaits_confirmation(instance) && !is_confirmed(&instance.id))
+    view.leaving()
+        .filter(move |instance| awaits_confirmation(instance) && !is_confirmed(&instance.id))
 }
 
 fn awaits_confirmation(instance: &Instance) -> bool {
     matches!(instance.departure, Departure::Acknowledged | Departure::Routed)
 }
 
-/// Whether a leaving instance must still run: gateways may send it requests, and there may be nobody else who answers them.
+/// Whether a leaving instance must still run: gateways may send it requests, and there may be
+/// nobody else who answers them.
 pub(super) fn must_run(view: &View<'_>, instance: &Instance) -> bool {
-    instance.departure == Departure::Routed && *view.desired != Desired::Nothing && !view.observed(instance).confirmed
+    instance.departure == Departure::Routed
+        && *view.desired != Desired::Nothing
+        && !view.observed(instance).confirmed
 }
 
 /// The next step of those that leave.
@@ -56,14 +65,17 @@ pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
         let observed = view.observed(instance);
         match observed.process {
             Process::Down { .. } if must_run(view, instance) => {}
-            Process::Down { .. } if alarm.is_due(observed.retry_at) => return Some(Step::Forget(instance.id)),
+            Process::Down { .. } if alarm.is_due(observed.retry_at) => {
+                return Some(Step::Forget(instance.id));
+            }
             Process::Up { stopping: false, .. } if awaits_confirmation(instance) => {
                 if observed.confirmed {
                     return Some(Step::Drain(instance.id));
                 }
             }
             Process::Up { stopping: false, .. } => {
-                let drain_ms = if instance.served { instance.settings.settings.stop.drain.0 } else { 0 };
+                let drain_ms =
+                    if instance.served { instance.settings.settings.stop.drain.0 } else { 0 };
                 if alarm.is_due(observed.draining_since.saturating_add(drain_ms)) {
                     return Some(Step::Stop(instance.id));
                 }
@@ -77,7 +89,15 @@ pub(super) fn departures(view: &View<'_>, alarm: &mut Alarm) -> Option<Step> {
 /// Whether a leaving instance is desired again and still good.
 pub(super) fn returns(view: &View<'_>, instance: &Instance) -> bool {
     let Some(release) = view.desired.release() else { return false };
-    let is_good = matches!(view.process(instance), Process::Up { stopping: false, passing_since: Some(_), .. });
-    let is_alone = !view.staying().any(|other| other.service == instance.service && other.is_of(release));
-    is_good && is_alone && instance.served && instance.is_of(release) && release.services.contains_key(&instance.service)
+    let is_good = matches!(
+        view.process(instance),
+        Process::Up { stopping: false, passing_since: Some(_), .. }
+    );
+    let is_alone =
+        !view.staying().any(|other| other.service == instance.service && other.is_of(release));
+    is_good
+        && is_alone
+        && instance.served
+        && instance.is_of(release)
+        && release.services.contains_key(&instance.service)
 }

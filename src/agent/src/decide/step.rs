@@ -35,17 +35,20 @@ pub(in super::super) enum Step {
     Blocked { service: ServiceName, by: u64 },
     /// Starts an instance again whose process is gone.
     Restart(u64),
-    /// Records a failure with its details; new instances that started beside and never served leave.
+    /// Records a failure with its details; new instances that started beside and never served
+    /// leave.
     Fail { id: u64, fault: Fault },
     /// New instances become current; the rest leaves, or stays warm.
     Switch,
     /// Lets an instance leave: it drains, then stops.
     Leave(u64),
-    /// Takes back an instance that is warm, or leaving and still running, because its release is desired again.
+    /// Takes back an instance that is warm, or leaving and still running, because its release is
+    /// desired again.
     Return(u64),
     /// Keeps an instance warm that was taken back, now that its release is to run beside another.
     KeepWarm(u64),
-    /// Makes a kept instance current without a switch. The current instance of its service leaves, which frees a port.
+    /// Makes a kept instance current without a switch. The current instance of its service leaves,
+    /// which frees a port.
     Reinstate(u64),
     /// Lets a leaving instance drain, now that its departure is confirmed.
     Drain(u64),
@@ -60,7 +63,8 @@ pub(in super::super) enum Step {
 }
 
 impl Step {
-    /// The instance that alone is to blame when the step cannot be taken: its process, say, hangs in the kernel and does not die.
+    /// The instance that alone is to blame when the step cannot be taken: its process, say, hangs
+    /// in the kernel and does not die.
     pub fn of_one(&self) -> Option<u64> {
         match self {
             Step::Forget(id) | Step::Restart(id) => Some(*id),

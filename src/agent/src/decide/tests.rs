@@ -35,14 +35,25 @@ const TIMING: Timing = Timing {
 };
 
 fn service(start: Start, ports: &[u16]) -> DesiredService {
-    let health = Health { port: Some("http".parse().unwrap()), http: Some("/".to_owned()), ..Health::default() };
-    let settings = Service { command: vec!["x".to_owned()], start, health, stop: Stop::default(), ..Service::default() };
+    let health = Health {
+        port: Some("http".parse().unwrap()),
+        http: Some("/".to_owned()),
+        ..Health::default()
+    };
+    let settings = Service {
+        command: vec!["x".to_owned()],
+        start,
+        health,
+        stop: Stop::default(),
+        ..Service::default()
+    };
     DesiredService { settings, ports: [("http".parse().unwrap(), ports.to_vec())].into() }
 }
 
 /// Release `number`: `api` beside, and perhaps `worker` in place.
 fn release(number: u64, with_worker: bool) -> DesiredRelease {
-    let mut services: BTreeMap<ServiceName, DesiredService> = [("api".parse().unwrap(), service(Start::Beside, &[1, 2]))].into();
+    let mut services: BTreeMap<ServiceName, DesiredService> =
+        [("api".parse().unwrap(), service(Start::Beside, &[1, 2]))].into();
     if with_worker {
         services.insert("worker".parse().unwrap(), service(Start::InPlace, &[9]));
     }
@@ -69,7 +80,10 @@ fn release_with_two_in_place(number: u64) -> DesiredRelease {
 
 /// `release`, with the `api` of release `earlier` beside it.
 fn beside(release: DesiredRelease, earlier: u64) -> DesiredRelease {
-    let beside = Beside { release: format!("shop@{earlier}").parse().unwrap(), services: ["api".parse().unwrap()].into() };
+    let beside = Beside {
+        release: format!("shop@{earlier}").parse().unwrap(),
+        services: ["api".parse().unwrap()].into(),
+    };
     DesiredRelease { beside: Some(beside), ..release }
 }
 
@@ -79,7 +93,15 @@ fn digest(number: u64) -> Digest {
 
 fn failure() -> TargetFailure {
     let text = String::new;
-    TargetFailure { service: None, reason: text(), hint: text(), exit: None, probe: None, output: text(), output_blob: None }
+    TargetFailure {
+        service: None,
+        reason: text(),
+        hint: text(),
+        exit: None,
+        probe: None,
+        output: text(),
+        output_blob: None,
+    }
 }
 
 /// A target on which steps are taken at once.
@@ -149,7 +171,12 @@ impl World {
         }
         self.desired = desired;
         let release = self.desired.release();
-        if self.journal.attempt.as_ref().is_some_and(|attempt| !release.is_some_and(|release| attempt.is_of(release))) {
+        if self
+            .journal
+            .attempt
+            .as_ref()
+            .is_some_and(|attempt| !release.is_some_and(|release| attempt.is_of(release)))
+        {
             self.journal.attempt = None;
         }
     }
@@ -166,24 +193,38 @@ impl World {
 
     /// Whether gateways may send requests to an instance.
     fn is_routable(&self, instance: &Instance) -> bool {
-        matches!(instance_state(&self.view(), instance), Some(InstanceState::Serving | InstanceState::Warm))
+        matches!(
+            instance_state(&self.view(), instance),
+            Some(InstanceState::Serving | InstanceState::Warm)
+        )
     }
 
-    /// The instances of `api` that answer and that the desired release needs: its own, and those beside it.
+    /// The instances of `api` that answer and that the desired release needs: its own, and those
+    /// beside it.
     fn needed_apis(&self) -> BTreeSet<u64> {
         let Some(release) = self.desired.release() else { return BTreeSet::new() };
-        let apis = self.journal.instances.iter().filter(|instance| instance.service.as_str() == "api");
+        let apis =
+            self.journal.instances.iter().filter(|instance| instance.service.as_str() == "api");
         // A restart needs the port of the warm one.
         let is_restarting = apis.clone().any(|instance| instance.is_outdated);
-        let is_needed = |instance: &Instance| instance.is_of(release) || (instance.is_kept_by(release) && !is_restarting);
-        apis.filter(|instance| is_needed(instance) && self.is_routable(instance)).map(|instance| instance.id).collect()
+        let is_needed = |instance: &Instance| {
+            instance.is_of(release) || (instance.is_kept_by(release) && !is_restarting)
+        };
+        apis.filter(|instance| is_needed(instance) && self.is_routable(instance))
+            .map(|instance| instance.id)
+            .collect()
     }
 
     /// Servers and gateways hear how things stand, and confirm it.
     fn publish(&mut self) -> bool {
         let view = self.view();
-        let serving =
-            self.journal.instances.iter().filter(|instance| self.is_routable(instance)).map(|instance| instance.id).collect();
+        let serving = self
+            .journal
+            .instances
+            .iter()
+            .filter(|instance| self.is_routable(instance))
+            .map(|instance| instance.id)
+            .collect();
         let confirmed: Vec<u64> = unconfirmed(&view).map(|instance| instance.id).collect();
         self.routed = serving;
         confirmed.iter().for_each(|id| self.observed.get_mut(id).unwrap().confirmed = true);
@@ -209,11 +250,13 @@ impl World {
     fn take(&mut self, step: Step) {
         if let Some(id) = step.of_one().filter(|id| self.undead.contains(id)) {
             let observed = self.observed.get_mut(&id).unwrap();
-            (observed.retry_at, observed.failed_steps) = (self.now + 60_000, observed.failed_steps + 1);
+            (observed.retry_at, observed.failed_steps) =
+                (self.now + 60_000, observed.failed_steps + 1);
             return self.steps.push(step);
         }
         let (was_serving, needed) = (self.serving_api(), self.needed_apis());
-        // One that was taken back and is no longer desired yields to the current one, whether that answers or not.
+        // One that was taken back and is no longer desired yields to the current one, whether that
+        // answers or not.
         let yields = matches!(step, Step::Leave(id) | Step::KeepWarm(id) if self.journal.instance(id).unwrap().is_kept());
         match step.clone() {
             Step::Fetch => {
@@ -240,13 +283,16 @@ impl World {
             }
             Step::Fail { id, .. } => {
                 let instance = self.journal.instance(id).unwrap().clone();
-                self.journal.failed(self.desired.release().unwrap(), Some(instance.run), true, failure());
-                let failed = self
-                    .journal
-                    .instances
-                    .clone()
-                    .into_iter()
-                    .filter(|other| other.release == instance.release && other.leaves_on_failure());
+                self.journal.failed(
+                    self.desired.release().unwrap(),
+                    Some(instance.run),
+                    true,
+                    failure(),
+                );
+                let failed =
+                    self.journal.instances.clone().into_iter().filter(|other| {
+                        other.release == instance.release && other.leaves_on_failure()
+                    });
                 for other in failed {
                     self.journal.leave(other.id, departure_of(&other, &self.desired));
                 }
@@ -257,7 +303,8 @@ impl World {
                 self.journal.switch(&release, |instance| departure_of(instance, &self.desired));
             }
             Step::Leave(id) => {
-                let answered = matches!(self.observed[&id].process, Process::Up { passed: true, .. });
+                let answered =
+                    matches!(self.observed[&id].process, Process::Up { passed: true, .. });
                 let instance = self.journal.instance_mut(id).unwrap();
                 instance.served |= answered && instance.settings.settings.start == Start::InPlace;
                 let departure = departure_of(instance, &self.desired);
@@ -268,18 +315,25 @@ impl World {
                 self.observed.get_mut(&id).unwrap().take_back(self.now);
             }
             Step::KeepWarm(id) => self.journal.set_role(id, Role::Warm),
-            Step::Reinstate(id) => self.journal.reinstate(id, |instance| departure_of(instance, &self.desired)),
+            Step::Reinstate(id) => {
+                self.journal.reinstate(id, |instance| departure_of(instance, &self.desired))
+            }
             Step::Drain(id) => {
                 self.journal.instance_mut(id).unwrap().departure = Departure::Confirmed;
                 self.observed.get_mut(&id).unwrap().draining_since = self.now;
             }
-            Step::Stop(id) if self.is_leaving_api(id) && self.routed.contains(&id) => panic!("stops what gateways route to"),
+            Step::Stop(id) if self.is_leaving_api(id) && self.routed.contains(&id) => {
+                panic!("stops what gateways route to")
+            }
             Step::Stop(id) => match &mut self.observed.get_mut(&id).unwrap().process {
                 Process::Up { stopping, .. } => *stopping = true,
                 Process::Down { .. } => panic!("stops what does not run"),
             },
             Step::Forget(id) => {
-                assert!(matches!(self.observed[&id].process, Process::Down { .. }), "forgets what runs");
+                assert!(
+                    matches!(self.observed[&id].process, Process::Down { .. }),
+                    "forgets what runs"
+                );
                 self.journal.instances.retain(|instance| instance.id != id);
                 self.observed.remove(&id);
             }
@@ -291,7 +345,10 @@ impl World {
         }
         // Only what nobody wants any more may cost an api that serves.
         let may_stop = self.desired == Desired::Nothing || matches!(step, Step::Stop(_)) || yields;
-        assert!(needed.is_subset(&self.needed_apis()), "{step:?} took an instance out of the routes that may have traffic");
+        assert!(
+            needed.is_subset(&self.needed_apis()),
+            "{step:?} took an instance out of the routes that may have traffic"
+        );
         assert!(!was_serving || self.serving_api() || may_stop, "{step:?} stopped what serves");
         self.steps.push(step);
     }
@@ -304,8 +361,13 @@ impl World {
     fn up(&mut self, id: u64) {
         let is_broken = self.broken.contains(&self.journal.instance(id).unwrap().release.number);
         let answers = (!is_broken).then_some(self.now);
-        self.observed.get_mut(&id).unwrap().process =
-            Process::Up { since: self.now, passing_since: answers, failures: 0, passed: !is_broken, stopping: false };
+        self.observed.get_mut(&id).unwrap().process = Process::Up {
+            since: self.now,
+            passing_since: answers,
+            failures: 0,
+            passed: !is_broken,
+            stopping: false,
+        };
     }
 
     /// What must hold at every moment.
@@ -332,18 +394,22 @@ impl World {
     fn end(&mut self, id: u64, was_killed: bool) {
         let observed = self.observed.get_mut(&id).unwrap();
         if let Process::Up { since, stopping, .. } = observed.process {
-            let (deaths, restart_at) = after_end(observed.deaths, self.now - since, self.now, &TIMING);
+            let (deaths, restart_at) =
+                after_end(observed.deaths, self.now - since, self.now, &TIMING);
             observed.deaths = deaths;
             observed.process = Process::Down { restart_at };
             observed.died = !stopping && is_own_fault(was_killed, deaths);
         }
     }
 
-    /// Those that were asked to end do, what was asked for comes, and those that were found running answer their first probe.
+    /// Those that were asked to end do, what was asked for comes, and those that were found running
+    /// answer their first probe.
     fn apply_routes(&mut self) {
         for instance in &self.journal.instances {
-            if let Some(Observed { process: Process::Up { passing_since, passed, failures, .. }, .. }) =
-                self.observed.get_mut(&instance.id)
+            if let Some(Observed {
+                process: Process::Up { passing_since, passed, failures, .. },
+                ..
+            }) = self.observed.get_mut(&instance.id)
                 && !self.broken.contains(&instance.release.number)
             {
                 (*passing_since, *passed, *failures) = (passing_since.or(Some(self.now)), true, 0);
@@ -388,7 +454,9 @@ impl World {
                     },
                     ..Observed::down(self.now)
                 },
-                Process::Down { .. } => Observed { died: observed.died, ..Observed::down(self.now) },
+                Process::Down { .. } => {
+                    Observed { died: observed.died, ..Observed::down(self.now) }
+                }
             };
         }
     }
@@ -396,7 +464,11 @@ impl World {
     /// Lets time pass until the process of instance `id` is up.
     fn until_up(&mut self, id: u64) {
         for _ in 0..1_000 {
-            if self.observed.get(&id).is_some_and(|observed| matches!(observed.process, Process::Up { .. })) {
+            if self
+                .observed
+                .get(&id)
+                .is_some_and(|observed| matches!(observed.process, Process::Up { .. }))
+            {
                 return;
             }
             match next(&self.view()) {

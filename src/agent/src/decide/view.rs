@@ -32,7 +32,8 @@ impl Desired {
         }
     }
 
-    /// Whether both ask for the same instances to be started, whatever they keep running beside those.
+    /// Whether both ask for the same instances to be started, whatever they keep running beside
+    /// those.
     pub fn is_same_release(&self, other: &Self) -> bool {
         match other {
             Desired::Release(release) => self.is_release(release),
@@ -42,7 +43,9 @@ impl Desired {
 
     /// Whether it is `release`, whatever each keeps running beside it.
     pub fn is_release(&self, release: &DesiredRelease) -> bool {
-        self.release().is_some_and(|own| *own == DesiredRelease { beside: own.beside.clone(), ..release.clone() })
+        self.release().is_some_and(|own| {
+            *own == DesiredRelease { beside: own.beside.clone(), ..release.clone() }
+        })
     }
 }
 
@@ -57,7 +60,8 @@ pub(in super::super) enum Process {
     Up {
         /// When it was started or adopted.
         since: u64,
-        /// When the first of the probes began that have passed without a failure; `None` after a failure.
+        /// When the first of the probes began that have passed without a failure; `None` after a
+        /// failure.
         passing_since: Option<u64>,
         /// Probes that failed in a row.
         failures: u32,
@@ -72,8 +76,8 @@ pub(in super::super) enum Process {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in super::super) struct Observed {
     pub process: Process,
-    /// Whether its last process ended by its own fault, as [`is_own_fault`](super::is_own_fault) says. Otherwise it was stopped or killed,
-    /// or never started, or the machine was.
+    /// Whether its last process ended by its own fault, as [`is_own_fault`](super::is_own_fault)
+    /// says. Otherwise it was stopped or killed, or never started, or the machine was.
     pub died: bool,
     /// How often in a row its process ended before it was stable, for whatever reason.
     pub deaths: u32,
@@ -91,10 +95,19 @@ impl Observed {
     /// An instance without a process, to be started now.
     pub fn down(now: u64) -> Self {
         let process = Process::Down { restart_at: now };
-        Self { process, died: false, deaths: 0, confirmed: false, draining_since: now, retry_at: now, failed_steps: 0 }
+        Self {
+            process,
+            died: false,
+            deaths: 0,
+            confirmed: false,
+            draining_since: now,
+            retry_at: now,
+            failed_steps: 0,
+        }
     }
 
-    /// Forgets the departure of an instance that is taken back. One without a process is started now, and its end is not held against it.
+    /// Forgets the departure of an instance that is taken back. One without a process is started
+    /// now, and its end is not held against it.
     pub fn take_back(&mut self, now: u64) {
         self.confirmed = false;
         if let Process::Down { .. } = self.process {
@@ -150,7 +163,8 @@ impl<'a> View<'a> {
         self.journal.instances.iter().filter(|instance| instance.role == Role::Leaving)
     }
 
-    /// The observation of an instance; one that was never observed counts as down and startable now.
+    /// The observation of an instance; one that was never observed counts as down and startable
+    /// now.
     pub fn observed(&self, instance: &Instance) -> Observed {
         self.observed.get(&instance.id).copied().unwrap_or(Observed::down(self.now))
     }

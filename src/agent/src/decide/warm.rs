@@ -1,6 +1,8 @@
-//! Instances of an earlier release that run beside their successors: when they stay warm, return, or leave. Pure.
+//! Instances of an earlier release that run beside their successors: when they stay warm, return,
+//! or leave. Pure.
 //!
-//! A service has two ports, so a kept and a current instance leave no room for a third. The one that has the traffic stays.
+//! A service has two ports, so a kept and a current instance leave no room for a third. The one
+//! that has the traffic stays.
 
 use super::{
     status::{fault, instance_state},
@@ -8,10 +10,16 @@ use super::{
     view::{Alarm, Process, View},
 };
 use crate::journal::{Instance, Role};
-use swell_model::{fleet::observation::InstanceState, ids::ServiceName, rollout::assignment::DesiredRelease};
+use swell_model::{
+    fleet::observation::InstanceState, ids::ServiceName, rollout::assignment::DesiredRelease,
+};
 
 /// The next step of the instances that are [kept](Instance::is_kept).
-pub(super) fn kept_instances(view: &View<'_>, release: &DesiredRelease, alarm: &mut Alarm) -> Option<Step> {
+pub(super) fn kept_instances(
+    view: &View<'_>,
+    release: &DesiredRelease,
+    alarm: &mut Alarm,
+) -> Option<Step> {
     view.staying().filter(|instance| instance.is_kept()).find_map(|instance| {
         if instance.is_of(release) && release.services.contains_key(&instance.service) {
             take_back(view, instance, alarm)
@@ -25,29 +33,40 @@ pub(super) fn kept_instances(view: &View<'_>, release: &DesiredRelease, alarm: &
     })
 }
 
-/// Takes a warm instance back. One that hangs is stopped first: what happened to it while it was warm is no failure of this attempt.
+/// Takes a warm instance back. One that hangs is stopped first: what happened to it while it was
+/// warm is no failure of this attempt.
 fn take_back(view: &View<'_>, instance: &Instance, alarm: &mut Alarm) -> Option<Step> {
     match view.process(instance) {
         _ if instance.role != Role::Warm => None,
         Process::Up { stopping: true, .. } => None,
-        Process::Up { .. } if fault(view, instance, alarm).is_some() => Some(Step::Stop(instance.id)),
+        Process::Up { .. } if fault(view, instance, alarm).is_some() => {
+            Some(Step::Stop(instance.id))
+        }
         Process::Up { .. } | Process::Down { .. } => Some(Step::Return(instance.id)),
     }
 }
 
-/// Whether `kept`, and not the current instance of its service, should serve until `release` has an instance of its own.
+/// Whether `kept`, and not the current instance of its service, should serve until `release` has an
+/// instance of its own.
 fn displaces_current(view: &View<'_>, kept: &Instance, release: &DesiredRelease) -> bool {
-    let current = || view.staying().filter(|other| other.role == Role::Current && other.service == kept.service);
-    let answers = matches!(instance_state(view, kept), Some(InstanceState::Serving | InstanceState::Warm));
-    // The current release was given up: for the kept one, for a third beside the kept one, or for a third on the way back.
+    let current = || {
+        view.staying().filter(|other| other.role == Role::Current && other.service == kept.service)
+    };
+    let answers =
+        matches!(instance_state(view, kept), Some(InstanceState::Serving | InstanceState::Warm));
+    // The current release was given up: for the kept one, for a third beside the kept one, or for a
+    // third on the way back.
     let has_traffic = kept.was_started_for(release)
         || kept.is_kept_by(release)
         || (kept.role == Role::New && !current().any(|other| other.is_kept_by(release)));
     answers && has_traffic && !current().any(|other| other.release == release.release)
 }
 
-/// Sends the warm instance of a service away that lacks a port, unless another instance is about to free one.
+/// Sends the warm instance of a service away that lacks a port, unless another instance is about to
+/// free one.
 pub(super) fn give_way(view: &View<'_>, service: &ServiceName) -> Option<Step> {
-    let warm = view.staying().find(|instance| instance.role == Role::Warm && instance.service == *service)?;
+    let warm = view
+        .staying()
+        .find(|instance| instance.role == Role::Warm && instance.service == *service)?;
     view.leaving().all(|instance| instance.service != *service).then_some(Step::Leave(warm.id))
 }

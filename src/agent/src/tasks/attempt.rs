@@ -1,7 +1,9 @@
-//! One attempt of a task: prepares it, has it committed as started, runs its command under a shim, and reports its end.
+//! One attempt of a task: prepares it, has it committed as started, runs its command under a shim,
+//! and reports its end.
 //!
-//! Only the worker that got the answer to its own `start` launches the command, and it does so once. A worker that finds the attempt
-//! started never launches it: it adopts the shim, or reports that the end is unknown (invariant 13).
+//! Only the worker that got the answer to its own `start` launches the command, and it does so
+//! once. A worker that finds the attempt started never launches it: it adopts the shim, or reports
+//! that the end is unknown (invariant 13).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -87,7 +89,8 @@ impl Attempt {
         self.context.layers.keep(&format!("task/{}-{}", self.key.0, self.key.1), images);
         let shim = self.folder.join("shim");
         if spec.is_started && spec.input.is_some() {
-            // Its input ended with the last agent, so even a command that succeeds may have done only a part.
+            // Its input ended with the last agent, so even a command that succeeds may have done
+            // only a part.
             self.watch(None).await;
             return Some(TaskExit::Vanished);
         }
@@ -100,12 +103,16 @@ impl Attempt {
         };
         let (shim_spec, secrets) = match prepared {
             Ok(prepared) => prepared,
-            Err(Refusal { reason, hint }) => return Some(TaskExit::NotStarted(format!("{reason}; {hint}"))),
+            Err(Refusal { reason, hint }) => {
+                return Some(TaskExit::NotStarted(format!("{reason}; {hint}")));
+            }
         };
         crash::point("agent::task_prepared");
         if call::<()>(&self.context, self.key, "start", &fastrand::u64(..)).await.is_err() {
             // A cancel may have come between a start that was applied and its lost answer.
-            return Some(TaskExit::NotStarted("it was canceled before its command began".to_owned()));
+            return Some(TaskExit::NotStarted(
+                "it was canceled before its command began".to_owned(),
+            ));
         }
         crash::point("agent::task_committed");
         let handle = self.context.runtime.start_with_secrets(&shim, &shim_spec, &secrets).await;
@@ -120,12 +127,15 @@ impl Attempt {
         call(&self.context, self.key, "spec", &()).await.ok()
     }
 
-    /// Waits until the attempt is to stop. The session only hints at that, since its server may lag.
+    /// Waits until the attempt is to stop. The session only hints at that, since its server may
+    /// lag.
     async fn until_unwanted(&self) {
         let mut assigned = self.context.assigned_tasks.subscribe();
         loop {
-            let is_listed =
-                assigned.borrow_and_update().iter().any(|task| (task.id, task.attempt) == self.key && !task.is_stopping);
+            let is_listed = assigned
+                .borrow_and_update()
+                .iter()
+                .any(|task| (task.id, task.attempt) == self.key && !task.is_stopping);
             if !is_listed && self.spec().await.is_none_or(|spec| spec.is_stopping) {
                 return;
             }
@@ -140,8 +150,10 @@ impl Attempt {
             let hint = "name another target, or ask its operator for `allow_run = true` under `[policy]` in the agent's file";
             return Err(Refusal::new("this target's policy forbids `swell run`", hint));
         }
-        let (service, settings) =
-            release.services.first_key_value().ok_or_else(|| Refusal::new("it has no command", "report this defect"))?;
+        let (service, settings) = release
+            .services
+            .first_key_value()
+            .ok_or_else(|| Refusal::new("it has no command", "report this defect"))?;
         let instance = Instance {
             id: 0,
             run: self.key.0.0,
@@ -158,14 +170,25 @@ impl Attempt {
             is_outdated: false,
         };
         let (pipeline, files) = (release.release.pipeline.clone(), self.folder.join("release"));
-        let (unpacked, folder) = (release_dir(&context.data_dir, &pipeline, release.artifact), self.folder.clone());
+        let (unpacked, folder) =
+            (release_dir(&context.data_dir, &pipeline, release.artifact), self.folder.clone());
         run_blocking(move || {
-            make_folder(&folder, &unpacked)
-                .map_err(|error| Refusal::new(format!("failed to make its folder: {error}"), "check this target's disk"))
+            make_folder(&folder, &unpacked).map_err(|error| {
+                Refusal::new(
+                    format!("failed to make its folder: {error}"),
+                    "check this target's disk",
+                )
+            })
         })
         .await?;
-        while let Err(error) =
-            deliver(&context.distributor, &context.layers, release, files.clone(), &CancellationToken::new()).await
+        while let Err(error) = deliver(
+            &context.distributor,
+            &context.layers,
+            release,
+            files.clone(),
+            &CancellationToken::new(),
+        )
+        .await
         {
             if !error.retryable {
                 return Err(Refusal::new(error.reason, &error.hint));
@@ -174,14 +197,24 @@ impl Attempt {
             sleep(FETCH_AGAIN_AFTER).await;
         }
         let values = call::<AttemptSecrets>(context, self.key, "secrets", &()).await;
-        let values =
-            values.map_err(|refused| Refusal::new(refused.detail, "`swell secret ls` shows the scope of each secret"))?;
-        let (secrets, launch) = (for_shim(&instance, Some(&values))?, Launch::of(&pipeline, &instance, &files, &context.host)?);
-        let (context, owner) = (Arc::clone(context), context.data_dir.join("pipelines").join(pipeline.as_str()));
-        let isolation =
-            run_blocking(move || context.host.confinement.prepare(&pipeline, &owner, (files, &context.layers), &instance))
-                .await?;
-        let mut shim = ShimSpec { time_limit: Some(spec.timeout), input: spec.input, ..launch.spec(isolation) };
+        let values = values.map_err(|refused| {
+            Refusal::new(refused.detail, "`swell secret ls` shows the scope of each secret")
+        })?;
+        let (secrets, launch) = (
+            for_shim(&instance, Some(&values))?,
+            Launch::of(&pipeline, &instance, &files, &context.host)?,
+        );
+        let (context, owner) =
+            (Arc::clone(context), context.data_dir.join("pipelines").join(pipeline.as_str()));
+        let isolation = run_blocking(move || {
+            context.host.confinement.prepare(&pipeline, &owner, (files, &context.layers), &instance)
+        })
+        .await?;
+        let mut shim = ShimSpec {
+            time_limit: Some(spec.timeout),
+            input: spec.input,
+            ..launch.spec(isolation)
+        };
         shim.cgroup += &format!("-task-{}", self.key.1);
         if matches!(spec.input, Some(Input::Terminal { .. })) {
             shim.env.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
@@ -197,7 +230,12 @@ impl Attempt {
         if let Some(handle) = handle {
             let stop = async {
                 self.until_unwanted().await;
-                handle.stop().inspect_err(|error| tracing::error!(error = chain(error), "failed to stop a task")).ok();
+                handle
+                    .stop()
+                    .inspect_err(|error| {
+                        tracing::error!(error = chain(error), "failed to stop a task")
+                    })
+                    .ok();
             };
             let read = async {
                 loop {
@@ -216,7 +254,9 @@ impl Attempt {
             _ => {
                 runtime::clear(&shim)
                     .await
-                    .inspect_err(|error| tracing::error!(error = chain(error), "failed to end a task"))
+                    .inspect_err(|error| {
+                        tracing::error!(error = chain(error), "failed to end a task")
+                    })
                     .ok();
                 TaskExit::Vanished
             }
@@ -225,8 +265,10 @@ impl Attempt {
 
     /// Moves output to the console, and returns whether more is waiting.
     fn read(&self, reader: &mut SpoolReader) -> bool {
-        let frames: Vec<_> =
-            std::iter::from_fn(|| reader.next_frame().ok().flatten()).take(FRAMES_MAX).map(|frame| frame.bytes).collect();
+        let frames: Vec<_> = std::iter::from_fn(|| reader.next_frame().ok().flatten())
+            .take(FRAMES_MAX)
+            .map(|frame| frame.bytes)
+            .collect();
         if !frames.is_empty() {
             self.console.output.send_modify(|output| output.append(&frames.concat()));
         }
@@ -246,17 +288,23 @@ fn exit_of(record: ExitRecord) -> TaskExit {
     }
 }
 
-async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
+) -> Result<T, Refusal> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|_| Refusal::new("the agent is stopping", "start it again"))?
 }
 
-/// Makes the folder of an attempt that has not started, with the named pipe of its input. Where the pipeline has the release
-/// `unpacked`, the attempt gets hard links to its files, which stay if the pipeline removes them. Blocking.
+/// Makes the folder of an attempt that has not started, with the named pipe of its input. Where the
+/// pipeline has the release `unpacked`, the attempt gets hard links to its files, which stay if the
+/// pipeline removes them. Blocking.
 fn make_folder(folder: &Path, unpacked: &Path) -> io::Result<()> {
     remove_tree(folder)?;
     let (shim, linked) = (folder.join("shim"), folder.join("linked"));
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&shim)?;
-    // The pipeline renames a release before it removes files, so one that is still there afterward was whole.
+    // The pipeline renames a release before it removes files, so one that is still there afterward
+    // was whole.
     if link_tree(unpacked, &linked).is_ok() && unpacked.is_dir() {
         fs::rename(&linked, folder.join("release"))?;
     }

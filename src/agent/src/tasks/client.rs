@@ -1,4 +1,5 @@
-//! The requests of one attempt to the servers. Each is repeated until a server decides, and may be repeated without harm.
+//! The requests of one attempt to the servers. Each is repeated until a server decides, and may be
+//! repeated without harm.
 
 use std::time::Duration;
 
@@ -32,10 +33,15 @@ pub(super) async fn call<T: DeserializeOwned>(
     let (body, mut pause) = (rmp_serde::to_vec_named(body).unwrap_or_default(), PAUSE.0);
     loop {
         for server in context.servers.urls() {
-            let request = context.servers.http().post(format!("{server}/v1/agents/tasks/{id}/{attempt}/{step}"));
+            let request = context
+                .servers
+                .http()
+                .post(format!("{server}/v1/agents/tasks/{id}/{attempt}/{step}"));
             match send(request.body(body.clone()).timeout(ANSWER_WITHIN)).await {
                 Ok(answer) => return answer,
-                Err(error) => tracing::warn!(%server, %id, step, error, "failed to reach a server about a task"),
+                Err(error) => {
+                    tracing::warn!(%server, %id, step, error, "failed to reach a server about a task")
+                }
             }
         }
         tokio::time::sleep(pause).await;
@@ -43,11 +49,15 @@ pub(super) async fn call<T: DeserializeOwned>(
     }
 }
 
-async fn send<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<Result<T, Refused>, String> {
+async fn send<T: DeserializeOwned>(
+    request: reqwest::RequestBuilder,
+) -> Result<Result<T, Refused>, String> {
     let broken = |error: reqwest::Error| chain(&error.without_url());
     let response = request.send().await.map_err(broken)?;
     match response.status() {
-        _ if response.content_length().is_none_or(|bytes| bytes > ANSWER_BYTES_MAX) => Err("its answer is too long".to_owned()),
+        _ if response.content_length().is_none_or(|bytes| bytes > ANSWER_BYTES_MAX) => {
+            Err("its answer is too long".to_owned())
+        }
         // Without the parser's message, which may quote a secret.
         StatusCode::OK => rmp_serde::from_slice(&response.bytes().await.map_err(broken)?)
             .map(Ok)

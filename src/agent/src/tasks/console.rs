@@ -48,10 +48,18 @@ impl Console {
         let input = &mut *lock(&self.input);
         if let Some(path) = &input.path {
             // This fails until the shim reads the pipe, so no byte and no end of input is lost.
-            input.file = Some(File::options().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path).ok()?);
+            input.file = Some(
+                File::options()
+                    .write(true)
+                    .custom_flags(OFlag::O_NONBLOCK.bits())
+                    .open(path)
+                    .ok()?,
+            );
             input.path = None;
         }
-        let rest = bytes.get(usize::try_from(input.taken.checked_sub(offset)?).ok()?..).unwrap_or_default();
+        let rest = bytes
+            .get(usize::try_from(input.taken.checked_sub(offset)?).ok()?..)
+            .unwrap_or_default();
         let count = input.file.as_mut()?.write(rest).unwrap_or(0);
         input.taken += count as u64;
         input.file.take_if(|_| is_last && count == rest.len());
@@ -74,19 +82,25 @@ impl Consoles {
 
     /// Answers a server's request. None where the attempt does not run here, or takes no input now.
     pub async fn exchange(&self, exchange: TaskExchange) -> Option<OutputPart> {
-        let (TaskExchange::Read { id, attempt, .. } | TaskExchange::Write { id, attempt, .. }) = exchange;
+        let (TaskExchange::Read { id, attempt, .. } | TaskExchange::Write { id, attempt, .. }) =
+            exchange;
         let console = lock(&self.0).get(&(id, attempt)).cloned()?;
         match exchange {
             TaskExchange::Read { offset, .. } => {
                 let mut output = console.output.subscribe();
-                // The wait ends early once the attempt has, and with it the last owner of the console.
+                // The wait ends early once the attempt has, and with it the last owner of the
+                // console.
                 drop(console);
-                timeout(READ_WITHIN, output.wait_for(|output| output.end() > offset)).await.map(drop).ok();
+                timeout(READ_WITHIN, output.wait_for(|output| output.end() > offset))
+                    .await
+                    .map(drop)
+                    .ok();
                 Some(output.borrow().page(offset))
             }
-            TaskExchange::Write { offset, bytes, is_last, .. } => {
-                Some(OutputPart { offset: console.write(offset, &bytes, is_last)?, bytes: Vec::new() })
-            }
+            TaskExchange::Write { offset, bytes, is_last, .. } => Some(OutputPart {
+                offset: console.write(offset, &bytes, is_last)?,
+                bytes: Vec::new(),
+            }),
         }
     }
 }

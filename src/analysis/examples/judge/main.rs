@@ -1,6 +1,7 @@
 //! Tries the judge on seeded rollouts, beside two simpler rules. `cargo xtask judge` runs it.
 //!
-//! Prints a section of docs/internals/benchmark-tables.md, and writes the plot to the file that its argument names.
+//! Prints a section of docs/internals/benchmark-tables.md, and writes the plot to the file that its
+//! argument names.
 
 mod plot;
 mod rollout;
@@ -28,13 +29,18 @@ struct Score {
 type Row = (&'static str, [Score; 3]);
 
 fn score(endings: &[Ending]) -> Score {
-    let percent = |stop| 100.0 * endings.iter().filter(|ending| ending.stop == Some(stop)).count() as f64 / endings.len() as f64;
+    let percent = |stop| {
+        100.0 * endings.iter().filter(|ending| ending.stop == Some(stop)).count() as f64
+            / endings.len() as f64
+    };
     Score {
         rolled_back_percent: percent(Stop::RolledBack),
         paused_percent: percent(Stop::Paused),
         harmed_users: median(endings.iter().map(|ending| ending.harmed_users)),
-        seconds: Some(median(endings.iter().map(|ending| ending.stop.map_or(u64::MAX, |_| ending.seconds))))
-            .filter(|seconds| *seconds < u64::MAX),
+        seconds: Some(median(
+            endings.iter().map(|ending| ending.stop.map_or(u64::MAX, |_| ending.seconds)),
+        ))
+        .filter(|seconds| *seconds < u64::MAX),
     }
 }
 
@@ -47,8 +53,14 @@ fn median<T: Ord + Copy>(values: impl Iterator<Item = T>) -> T {
 fn rows(scenarios: &[Scenario], runs: u64, first_seed: u64) -> Vec<Row> {
     let row = |(scenario, number): (&Scenario, u64)| {
         eprintln!("{}: {runs} rollouts", scenario.name);
-        let endings: Vec<_> = (0..runs).map(|run| rollout::run(scenario, first_seed + number * runs + run)).collect();
-        (scenario.name, [0, 1, 2].map(|rule| score(&endings.iter().map(|endings| endings[rule]).collect::<Vec<_>>())))
+        let endings: Vec<_> =
+            (0..runs).map(|run| rollout::run(scenario, first_seed + number * runs + run)).collect();
+        (
+            scenario.name,
+            [0, 1, 2].map(|rule| {
+                score(&endings.iter().map(|endings| endings[rule]).collect::<Vec<_>>())
+            }),
+        )
     };
     scenarios.iter().zip(0..).map(row).collect()
 }
@@ -74,7 +86,12 @@ of each ten seconds.
 | --- | ---: | ---: | ---: | ---: |"
     );
     for (name, [judge, plain, kayenta]) in good {
-        let cells = [judge.rolled_back_percent, judge.paused_percent, plain.rolled_back_percent, kayenta.rolled_back_percent];
+        let cells = [
+            judge.rolled_back_percent,
+            judge.paused_percent,
+            plain.rolled_back_percent,
+            kayenta.rolled_back_percent,
+        ];
         println!("| {name} | {} |", cells.map(|percent| format!("{percent:.1} %")).join(" | "));
     }
     println!(
@@ -87,10 +104,17 @@ number of users who got an error or a slow answer because of the release.
     );
     for (name, scores) in bad {
         let cells = scores.each_ref().map(|score| {
-            let paused =
-                if score.paused_percent > 0.0 { format!(" ({:.0} % by a pause)", score.paused_percent) } else { String::new() };
+            let paused = if score.paused_percent > 0.0 {
+                format!(" ({:.0} % by a pause)", score.paused_percent)
+            } else {
+                String::new()
+            };
             let seconds = score.seconds.map_or(String::new(), |seconds| format!(", {seconds} s"));
-            format!("{:.0} %{paused}{seconds}, {} users", score.rolled_back_percent + score.paused_percent, score.harmed_users)
+            format!(
+                "{:.0} %{paused}{seconds}, {} users",
+                score.rolled_back_percent + score.paused_percent,
+                score.harmed_users
+            )
         });
         println!("| {name} | {} |", cells.join(" | "));
     }

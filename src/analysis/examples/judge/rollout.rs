@@ -49,13 +49,19 @@ impl Series {
     fn record(&mut self, second: u64, request: &Request) {
         let point = (second / POINT_SECONDS) as usize;
         self.points.resize(point + 1, [0.0; 3]);
-        let values = [1.0, f64::from(u8::from(request.outcome.failed)), request.outcome.latency_us.unwrap_or(0) as f64];
+        let values = [
+            1.0,
+            f64::from(u8::from(request.outcome.failed)),
+            request.outcome.latency_us.unwrap_or(0) as f64,
+        ];
         self.points[point].iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
     }
 
     fn is_worse_than(&self, control: &Self) -> bool {
         [1, 2].into_iter().any(|metric| {
-            let [new, old] = [self, control].map(|arm| arm.points.iter().map(|sums| sums[metric] / sums[0]).collect::<Vec<_>>());
+            let [new, old] = [self, control].map(|arm| {
+                arm.points.iter().map(|sums| sums[metric] / sums[0]).collect::<Vec<_>>()
+            });
             kayenta::compare(&new, &old, Direction::Increase) == Comparison::Worse
         })
     }
@@ -66,13 +72,23 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
     let mut traffic = Traffic::new(scenario, seed);
     let mut baseline = Totals::default();
     for second in 0..BASELINE_SECONDS {
-        traffic.second(second, Shares::default()).iter().for_each(|request| baseline.record(request.outcome));
+        traffic
+            .second(second, Shares::default())
+            .iter()
+            .for_each(|request| baseline.record(request.outcome));
     }
     let (mut endings, mut harmed) = ([Ending::default(); 3], BTreeSet::new());
     let (mut now, mut round) = (BASELINE_SECONDS, 0);
     for (weight, paired) in STEPS {
-        let (shares, limits) = (Shares { weight: Weight(weight), paired: Weight(paired) }, Limits::default());
-        let mut recorder = Recorder::new(shares, limits, WARM_UP_SECONDS * 1000, std::mem::take(&mut baseline), now * 1000);
+        let (shares, limits) =
+            (Shares { weight: Weight(weight), paired: Weight(paired) }, Limits::default());
+        let mut recorder = Recorder::new(
+            shares,
+            limits,
+            WARM_UP_SECONDS * 1000,
+            std::mem::take(&mut baseline),
+            now * 1000,
+        );
         let (mut new, mut control) = (Series::default(), Series::default());
         round += 1;
         for second in 1..=BAKE_SECONDS + OVERTIME_SECONDS {
@@ -91,20 +107,28 @@ pub fn run(scenario: &Scenario, seed: u64) -> [Ending; 3] {
             }
             now += 1;
             let report = recorder.report();
-            let finding = |sequential| judge(&report, &Rules { shares, limits, round, groups: 1, sequential }).finding;
+            let finding = |sequential| {
+                judge(&report, &Rules { shares, limits, round, groups: 1, sequential }).finding
+            };
             let judged = if endings[0].stop.is_none() { finding(true) } else { Finding::Fine };
             let is_minute = second % 60 == 0 && second <= BAKE_SECONDS;
             let stops = [
                 match judged {
                     Finding::Worse(_) => Some(Stop::RolledBack),
-                    Finding::Suspect(_) if second == BAKE_SECONDS + OVERTIME_SECONDS => Some(Stop::Paused),
+                    Finding::Suspect(_) if second == BAKE_SECONDS + OVERTIME_SECONDS => {
+                        Some(Stop::Paused)
+                    }
                     _ => None,
                 },
-                (is_minute && matches!(finding(false), Finding::Suspect(_))).then_some(Stop::RolledBack),
+                (is_minute && matches!(finding(false), Finding::Suspect(_)))
+                    .then_some(Stop::RolledBack),
                 (is_minute && new.is_worse_than(&control)).then_some(Stop::RolledBack),
             ];
-            for (ending, stop) in endings.iter_mut().zip(stops).filter(|(ending, _)| ending.stop.is_none()) {
-                *ending = Ending { stop, seconds: now - BASELINE_SECONDS, harmed_users: harmed.len() };
+            for (ending, stop) in
+                endings.iter_mut().zip(stops).filter(|(ending, _)| ending.stop.is_none())
+            {
+                *ending =
+                    Ending { stop, seconds: now - BASELINE_SECONDS, harmed_users: harmed.len() };
             }
             if endings.iter().all(|ending| ending.stop.is_some()) {
                 return endings;

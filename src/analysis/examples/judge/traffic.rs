@@ -1,4 +1,5 @@
-//! The simulated service: its users, its two targets, and what goes wrong. Knows nothing of the judge.
+//! The simulated service: its users, its two targets, and what goes wrong. Knows nothing of the
+//! judge.
 
 use fastrand::Rng;
 use swell_analysis::{Arm, Outcome, Shares, User, Weight};
@@ -63,7 +64,11 @@ pub const GOOD: [Scenario; 5] = [
         Noise::Stalls,
         "each instance freezes for one to three seconds about every three minutes, and fails a third of the waiting requests.",
     ),
-    good("users who always fail", Noise::UsersWhoAlwaysFail, "every request of 1 % of the users fails, in both releases."),
+    good(
+        "users who always fail",
+        Noise::UsersWhoAlwaysFail,
+        "every request of 1 % of the users fails, in both releases.",
+    ),
 ];
 
 /// Releases that should be stopped.
@@ -75,7 +80,11 @@ pub const BAD: [Scenario; 6] = [
     bad("slow tail", Defect::Slow(0.05, 20.0), "5 % of the requests take 20 times as long."),
     Scenario {
         users: 50,
-        ..bad("10 × errors, 50 users", Defect::Errors(9.0 * ERROR_RATE), "the same traffic comes from only 50 users.")
+        ..bad(
+            "10 × errors, 50 users",
+            Defect::Errors(9.0 * ERROR_RATE),
+            "the same traffic comes from only 50 users.",
+        )
     },
 ];
 
@@ -134,23 +143,38 @@ impl<'a> Traffic<'a> {
             }
         }
         let count = (REQUESTS_PER_SECOND * (1.0 + load / 2.0)) as u64;
-        let (error_rate, latency_ms) = (ERROR_RATE * libm::exp(load), LATENCY_MS * libm::exp(load / 2.0));
-        (0..count).map(|n| self.request(second * 1000 + n * 1000 / count, shares, error_rate, latency_ms)).collect()
+        let (error_rate, latency_ms) =
+            (ERROR_RATE * libm::exp(load), LATENCY_MS * libm::exp(load / 2.0));
+        (0..count)
+            .map(|n| self.request(second * 1000 + n * 1000 / count, shares, error_rate, latency_ms))
+            .collect()
     }
 
-    fn request(&mut self, at_ms: u64, shares: Shares, mut error_rate: f64, mut latency_ms: f64) -> Request {
+    fn request(
+        &mut self,
+        at_ms: u64,
+        shares: Shares,
+        mut error_rate: f64,
+        mut latency_ms: f64,
+    ) -> Request {
         let random = &mut self.random;
-        // Of 20,000 users, the most active one sends 4 % of the requests, and the top hundredth sends 22 %.
+        // Of 20,000 users, the most active one sends 4 % of the requests, and the top hundredth
+        // sends 22 %.
         let draw = random.f64();
         let person = &self.people[(draw * draw * draw * self.people.len() as f64) as usize];
         let arm = shares.arm(person.user);
-        let target = if shares.paired == Weight::ALL { random.usize(..2) } else { usize::from(arm == Arm::Rest) };
+        let target = if shares.paired == Weight::ALL {
+            random.usize(..2)
+        } else {
+            usize::from(arm == Arm::Rest)
+        };
         if self.scenario.noise == Noise::UnequalHosts && target == 0 {
             (error_rate, latency_ms) = (3.0 * error_rate, 1.6 * latency_ms);
         }
         latency_ms *= person.latency_factor * libm::exp(0.4 * bell(random));
         let mut failed = person.always_fails || random.f64() < error_rate;
-        let stalled_ms = self.stalled_until_ms[target][usize::from(arm == Arm::New)].saturating_sub(at_ms);
+        let stalled_ms =
+            self.stalled_until_ms[target][usize::from(arm == Arm::New)].saturating_sub(at_ms);
         failed |= stalled_ms > 0 && random.u32(..3) == 0;
         let is_harmed = match self.scenario.defect {
             Defect::Errors(share) if arm == Arm::New && !failed && random.f64() < share => {
@@ -163,7 +187,8 @@ impl<'a> Traffic<'a> {
             }
             _ => false,
         };
-        let outcome = Outcome { failed, latency_us: Some((latency_ms * 1000.0) as u64 + stalled_ms * 1000) };
+        let outcome =
+            Outcome { failed, latency_us: Some((latency_ms * 1000.0) as u64 + stalled_ms * 1000) };
         Request { user: person.user, outcome, at_ms, is_harmed }
     }
 }

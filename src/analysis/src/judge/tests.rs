@@ -22,7 +22,11 @@ struct Bake {
 }
 
 fn bake(shares: Shares, users: usize) -> Bake {
-    Bake { rules: Rules { shares, limits: Limits::default(), round: 1, groups: 1, sequential: true }, users, seconds: 60 }
+    Bake {
+        rules: Rules { shares, limits: Limits::default(), round: 1, groups: 1, sequential: true },
+        users,
+        seconds: 60,
+    }
 }
 
 /// As on a busy machine, 3 % of the requests wait 150 ms longer.
@@ -45,8 +49,13 @@ impl Bake {
         for second in 0..self.seconds {
             for request in 0..100 {
                 let user = User(random.choice(&users).copied().unwrap_or_else(|| random.u64(..)));
-                let behavior = if self.rules.shares.arm(user) == Arm::New { new(second) } else { GOOD };
-                gateways[random.usize(..2)].record(user, outcome(&mut random, behavior), START_MS + second * 1000 + request * 10);
+                let behavior =
+                    if self.rules.shares.arm(user) == Arm::New { new(second) } else { GOOD };
+                gateways[random.usize(..2)].record(
+                    user,
+                    outcome(&mut random, behavior),
+                    START_MS + second * 1000 + request * 10,
+                );
             }
             let mut report = gateways[0].report();
             report.merge(&gateways[1].report());
@@ -58,9 +67,12 @@ impl Bake {
         (self.seconds, finding)
     }
 
-    /// The seconds within which at least 16 of 20 bakes find the symptom. Of 200 users, too few may be in the new arm.
+    /// The seconds within which at least 16 of 20 bakes find the symptom. Of 200 users, too few may
+    /// be in the new arm.
     fn seconds_to_find(self, symptom: Symptom, new: Behavior) -> u64 {
-        let found = |(seconds, finding)| if finding == Finding::Worse(symptom) { seconds } else { u64::MAX };
+        let found = |(seconds, finding)| {
+            if finding == Finding::Worse(symptom) { seconds } else { u64::MAX }
+        };
         let mut seconds: Vec<u64> = (0..20).map(|seed| found(self.run(seed, |_| new))).collect();
         seconds.sort_unstable();
         println!("{:?}, {} users, {new:?}: {seconds:?}", self.rules.shares, self.users);
@@ -110,7 +122,10 @@ fn one_stall_is_not_suspect_and_two_are_not_worse() {
     for bake in [bake(CANARY, 0), bake(CANARY, 200), bake(SWITCHED, 0)] {
         for seed in 0..10 {
             let stalls_every = |period: u64| {
-                bake.run(seed, |second| if (seed..seed + 3).contains(&(second % period)) { (1.0, 2000.0) } else { GOOD }).1
+                bake.run(seed, |second| {
+                    if (seed..seed + 3).contains(&(second % period)) { (1.0, 2000.0) } else { GOOD }
+                })
+                .1
             };
             assert!(stalls_every(60) >= Finding::Leaning, "seed {seed}");
             assert!(!matches!(stalls_every(30), Finding::Worse(_)), "seed {seed}");
@@ -121,7 +136,8 @@ fn one_stall_is_not_suspect_and_two_are_not_worse() {
 #[test]
 fn release_that_breaks_late_is_still_worse() {
     for bake in [bake(CANARY, 0), bake(SWITCHED, 0)] {
-        let (seconds, finding) = Bake { seconds: 140, ..bake }.run(1, |second| if second < 120 { GOOD } else { (0.5, 50.0) });
+        let (seconds, finding) = Bake { seconds: 140, ..bake }
+            .run(1, |second| if second < 120 { GOOD } else { (0.5, 50.0) });
         assert!(seconds > 120 && finding == Finding::Worse(Symptom::Errors), "{finding:?}");
     }
 }
@@ -136,7 +152,8 @@ fn threshold_judge_only_suspects() {
 
 #[test]
 fn higher_limits_tolerate_more() {
-    let mut bake = Bake { seconds: 100, ..bake(Shares { weight: Weight(500_000), paired: Weight::ALL }, 0) };
+    let mut bake =
+        Bake { seconds: 100, ..bake(Shares { weight: Weight(500_000), paired: Weight::ALL }, 0) };
     assert_eq!(bake.run(1, |_| (0.01, 50.0)).1, Finding::Worse(Symptom::Errors));
     assert_eq!(bake.run(1, |_| (0.0, 100.0)).1, Finding::Worse(Symptom::Latency));
     bake.rules.limits = Limits { error_rate: 20_000, p99: 3000 };
@@ -146,22 +163,40 @@ fn higher_limits_tolerate_more() {
 #[test]
 fn few_requests_are_not_judged() {
     assert_eq!(Bake { seconds: 5, ..bake(CANARY, 0) }.run(1, |_| GOOD).1, Finding::TooFewRequests);
-    assert_eq!(judge(&Report::default(), &bake(SWITCHED, 0).rules).finding, Finding::TooFewRequests);
+    assert_eq!(
+        judge(&Report::default(), &bake(SWITCHED, 0).rules).finding,
+        Finding::TooFewRequests
+    );
 }
 
 /// The finding after one request a second, with `users` in turn.
-fn finding_after(seconds: u64, shares: Shares, users: &[u64], fails: impl Fn(Arm) -> bool) -> Finding {
+fn finding_after(
+    seconds: u64,
+    shares: Shares,
+    users: &[u64],
+    fails: impl Fn(Arm) -> bool,
+) -> Finding {
     let mut recorder = Recorder::new(shares, Limits::default(), 0, Totals::default(), START_MS);
-    for (second, user) in (0..seconds).zip(users.iter().cycle().map(|id| User::of(&[0; 16], &id.to_le_bytes()))) {
-        recorder.record(user, Outcome { failed: fails(shares.arm(user)), latency_us: Some(1000) }, START_MS + second * 1000);
+    for (second, user) in
+        (0..seconds).zip(users.iter().cycle().map(|id| User::of(&[0; 16], &id.to_le_bytes())))
+    {
+        recorder.record(
+            user,
+            Outcome { failed: fails(shares.arm(user)), latency_us: Some(1000) },
+            START_MS + second * 1000,
+        );
     }
     judge(&recorder.report(), &bake(shares, 0).rules).finding
 }
 
 #[test]
 fn release_that_fails_all_of_its_few_requests_is_suspect_unless_the_old_one_does_too() {
-    let (half, users) = (Shares { weight: Weight(500_000), paired: Weight::ALL }, Vec::from_iter(0..12));
-    assert_eq!(finding_after(60, half, &users, |arm| arm == Arm::New), Finding::Suspect(Symptom::Errors));
+    let (half, users) =
+        (Shares { weight: Weight(500_000), paired: Weight::ALL }, Vec::from_iter(0..12));
+    assert_eq!(
+        finding_after(60, half, &users, |arm| arm == Arm::New),
+        Finding::Suspect(Symptom::Errors)
+    );
     assert_eq!(finding_after(60, half, &users, |_| true), Finding::TooFewRequests);
 }
 
@@ -173,7 +208,13 @@ fn broken_release_with_all_the_traffic_is_worse_without_a_baseline() {
 #[test]
 fn detectable_error_rate_is_found_in_most_bakes() {
     let rate = detectable_error_rate(6000, GOOD.0, CANARY, Limits::default()).unwrap();
-    let found = |rate| (0..40).filter(|seed| matches!(bake(CANARY, 0).run(*seed, |_| (rate, 50.0)).1, Finding::Worse(_))).count();
+    let found = |rate| {
+        (0..40)
+            .filter(|seed| {
+                matches!(bake(CANARY, 0).run(*seed, |_| (rate, 50.0)).1, Finding::Worse(_))
+            })
+            .count()
+    };
     let (at_rate, at_a_third) = (found(rate), found(rate / 3.0));
     assert!(at_rate >= 33 && at_a_third <= 20, "{rate}: {at_rate}, {at_a_third}");
 }
@@ -185,7 +226,11 @@ fn finding_with_one_failing_user(baseline_errors: u64) -> Finding {
     let mut random = fastrand::Rng::with_seed(1);
     for n in 0..6000 {
         let failed = n % 100 == 0;
-        recorder.record(User(if failed { 0 } else { random.u64(..) }), Outcome { failed, latency_us: None }, START_MS + n * 10);
+        recorder.record(
+            User(if failed { 0 } else { random.u64(..) }),
+            Outcome { failed, latency_us: None },
+            START_MS + n * 10,
+        );
     }
     judge(&recorder.report(), &bake(CANARY, 0).rules).finding
 }
@@ -201,15 +246,16 @@ fn hostile_report_and_rules_cause_no_panic() {
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..500 {
         let mut large = || [0, 1, 60, u64::MAX / 2, u64::MAX][random.usize(..5)];
-        let mut totals =
-            || serde_json::json!({"requests": large(), "errors": large(), "latencies": [large() as u8, [large(), large()]]});
+        let mut totals = || serde_json::json!({"requests": large(), "errors": large(), "latencies": [large() as u8, [large(), large()]]});
         let mut report = serde_json::json!({"new": totals(), "paired": totals(), "rest": totals(), "baseline": totals()});
         let mut list = |name: &str, entry: &dyn Fn([u64; 8]) -> serde_json::Value| {
             report[name] = (0..6).map(|_| entry([(); 8].map(|()| large()))).collect();
         };
         list("marks", &|n| serde_json::json!([n[0], [n[1] as u32, n[2] as u32, n[3] as u32]]));
         list("draws", &|n| serde_json::json!([n[0] as u32, [n[1] as u32, n[2]]]));
-        list("seconds", &|n| serde_json::json!([n[0] as u32, [n[1], n[2], n[3], [n[4], n[5]], [n[6], n[7]]]]));
+        list("seconds", &|n| {
+            serde_json::json!([n[0] as u32, [n[1], n[2], n[3], [n[4], n[5]], [n[6], n[7]]]])
+        });
         list("new_users", &|n| serde_json::json!([n[0], [n[1], n[2]]]));
         list("control_users", &|n| serde_json::json!([n[0], [n[1], n[2]]]));
         let mut report: Report = serde_json::from_value(report).unwrap();
@@ -217,7 +263,8 @@ fn hostile_report_and_rules_cause_no_panic() {
         report.is_full();
         let [weight, paired, error_rate, p99, round, groups] = [(); 6].map(|()| large() as u32);
         let shares = Shares { weight: Weight(weight), paired: Weight(paired) };
-        let rules = Rules { shares, limits: Limits { error_rate, p99 }, round, groups, sequential: true };
+        let rules =
+            Rules { shares, limits: Limits { error_rate, p99 }, round, groups, sequential: true };
         assert!(judge(&report, &rules).evidence <= 2000);
     }
 }

@@ -22,9 +22,12 @@ impl Measure {
             Self::MeanRatio => new / old,
             Self::CommonLanguage => share_of_greater_pairs(experiment, control),
             Self::CohenD => {
-                let squares = |series: &[f64], mean: f64| series.iter().map(|value| (value - mean) * (value - mean)).sum::<f64>();
+                let squares = |series: &[f64], mean: f64| {
+                    series.iter().map(|value| (value - mean) * (value - mean)).sum::<f64>()
+                };
                 let freedom = (experiment.len() + control.len()) as f64 - 2.0;
-                (new - old).abs() / libm::sqrt((squares(experiment, new) + squares(control, old)) / freedom)
+                (new - old).abs()
+                    / libm::sqrt((squares(experiment, new) + squares(control, old)) / freedom)
             }
         }
     }

@@ -1,6 +1,8 @@
-//! Compares two series of a metric by the rule of Spinnaker's Kayenta. Does not know where the series come from.
+//! Compares two series of a metric by the rule of Spinnaker's Kayenta. Does not know where the
+//! series come from.
 //!
-//! The rule assumes independent points and a single look. Points from overlapping windows make it fail good releases.
+//! The rule assumes independent points and a single look. Points from overlapping windows make it
+//! fail good releases.
 
 mod effect;
 mod shift;
@@ -35,17 +37,24 @@ pub enum Comparison {
     NoData,
 }
 
-/// Whether the experiment differs from the control in the bad direction, with 98 % confidence and by a factor of at least 1.2.
+/// Whether the experiment differs from the control in the bad direction, with 98 % confidence and
+/// by a factor of at least 1.2.
 pub fn compare(experiment: &[f64], control: &[f64], direction: Direction) -> Comparison {
     let [experiment, control] = [experiment, control].map(|series| cleaned(series, false));
     if experiment.len().min(control.len()) < POINTS_MIN {
         return Comparison::NoData;
     }
     let effect = Effects { decrease: 1.0 / EFFECT_MIN, increase: EFFECT_MIN };
-    // A ratio says nothing about the direction of a change once a mean is negative, so the ranks alone decide then.
+    // A ratio says nothing about the direction of a change once a mean is negative, so the ranks
+    // alone decide then.
     let has_ratio = mean(&experiment) >= 0.0 && mean(&control) >= 0.0;
-    let allowed = if has_ratio { effect } else { Effects { decrease: f64::INFINITY, increase: f64::NEG_INFINITY } };
-    match classify(&experiment, &control, &Config { direction, allowed, ..Config::default() }).class {
+    let allowed = if has_ratio {
+        effect
+    } else {
+        Effects { decrease: f64::INFINITY, increase: f64::NEG_INFINITY }
+    };
+    match classify(&experiment, &control, &Config { direction, allowed, ..Config::default() }).class
+    {
         Class::Pass => Comparison::Pass,
         Class::High | Class::Low => Comparison::Worse,
         Class::NoData | Class::RequiredDataMissing => Comparison::NoData,
@@ -119,7 +128,8 @@ pub enum Class {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     MissingData,
-    /// Both series have the same points, which often means that both queries select the same instances.
+    /// Both series have the same points, which often means that both queries select the same
+    /// instances.
     IdenticalData,
     Shifted,
 }
@@ -138,7 +148,8 @@ pub struct Classification {
 
 /// Classifies one metric as Kayenta does. A point that is not a finite number counts as missing.
 pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classification {
-    let [experiment, control] = [experiment, control].map(|series| cleaned(series, config.replaces_missing));
+    let [experiment, control] =
+        [experiment, control].map(|series| cleaned(series, config.replaces_missing));
     let untested = |class, is_critical| {
         let reason = (class != Class::Pass).then_some(Reason::MissingData);
         Classification { class, reason, is_critical, deviation: 1.0 }
@@ -146,12 +157,17 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
     if experiment.is_empty() || control.is_empty() {
         return match config {
             Config { replaces_missing: true, .. } => untested(Class::Pass, false),
-            Config { must_have_data: true, is_critical: false, .. } => untested(Class::RequiredDataMissing, false),
+            Config { must_have_data: true, is_critical: false, .. } => {
+                untested(Class::RequiredDataMissing, false)
+            }
             Config { is_critical, .. } => untested(Class::NoData, *is_critical),
         };
     }
     if experiment == control {
-        return Classification { reason: Some(Reason::IdenticalData), ..untested(Class::Pass, false) };
+        return Classification {
+            reason: Some(Reason::IdenticalData),
+            ..untested(Class::Pass, false)
+        };
     }
     if experiment.iter().chain(&control).all(|value| *value == control[0]) {
         return untested(Class::Pass, false);
@@ -160,20 +176,27 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
         Algorithm::MannWhitney => {
             let shift = Shift::between(&experiment, &control, config.confidence);
             let clearance = config.tolerance * shift.estimate.abs();
-            (shift.low > clearance, shift.high < -clearance, config.measure.of(&experiment, &control))
+            (
+                shift.low > clearance,
+                shift.high < -clearance,
+                config.measure.of(&experiment, &control),
+            )
         }
-        Algorithm::MeanInequality => (mean(&experiment) > mean(&control), mean(&experiment) < mean(&control), f64::NAN),
+        Algorithm::MeanInequality => {
+            (mean(&experiment) > mean(&control), mean(&experiment) < mean(&control), f64::NAN)
+        }
     };
     // An effect that cannot be measured, such as errors where there were none, counts as large.
     let rises_to = |effects: Effects| effect.is_nan() || effect >= effects.increase;
     let falls_to = |effects: Effects| effect.is_nan() || effect <= effects.decrease;
-    let (class, is_large) = if is_higher && config.direction != Direction::Decrease && rises_to(config.allowed) {
-        (Class::High, rises_to(config.critical))
-    } else if is_lower && config.direction != Direction::Increase && falls_to(config.allowed) {
-        (Class::Low, falls_to(config.critical))
-    } else {
-        (Class::Pass, false)
-    };
+    let (class, is_large) =
+        if is_higher && config.direction != Direction::Decrease && rises_to(config.allowed) {
+            (Class::High, rises_to(config.critical))
+        } else if is_lower && config.direction != Direction::Increase && falls_to(config.allowed) {
+            (Class::Low, falls_to(config.critical))
+        } else {
+            (Class::Pass, false)
+        };
     Classification {
         class,
         reason: (class != Class::Pass).then_some(Reason::Shifted),
@@ -184,7 +207,9 @@ pub fn classify(experiment: &[f64], control: &[f64], config: &Config) -> Classif
 
 /// The finite points, sorted.
 fn cleaned(series: &[f64], replaces_missing: bool) -> Vec<f64> {
-    let point = |value: &f64| if value.is_finite() { Some(*value) } else { replaces_missing.then_some(0.0) };
+    let point = |value: &f64| {
+        if value.is_finite() { Some(*value) } else { replaces_missing.then_some(0.0) }
+    };
     let mut points: Vec<f64> = series.iter().filter_map(point).collect();
     points.sort_unstable_by(f64::total_cmp);
     points

@@ -1,6 +1,8 @@
-//! How far one series lies above another: the Hodges-Lehmann estimate, with the confidence interval of the Mann-Whitney test.
+//! How far one series lies above another: the Hodges-Lehmann estimate, with the confidence interval
+//! of the Mann-Whitney test.
 //!
-//! All three values are order statistics of the pairwise differences, so they are exact and need no root finder.
+//! All three values are order statistics of the pairwise differences, so they are exact and need no
+//! root finder.
 
 use std::f64::consts::SQRT_2;
 
@@ -13,13 +15,15 @@ pub(super) struct Shift {
 }
 
 impl Shift {
-    /// Both series must be sorted, finite and not empty. Uses the normal approximation, corrected for ties and continuity.
+    /// Both series must be sorted, finite and not empty. Uses the normal approximation, corrected
+    /// for ties and continuity.
     pub(super) fn between(experiment: &[f64], control: &[f64], confidence: f64) -> Self {
         let pairs = experiment.len() as u64 * control.len() as u64;
         let points = (experiment.len() + control.len()) as f64;
         let ties = (ties(experiment) + ties(control)) / (points * (points - 1.0));
         let deviation = libm::sqrt(pairs as f64 / 12.0 * (points + 1.0 - ties));
-        let outside = pairs as f64 / 2.0 - 0.5 - normal_quantile(0.5 + confidence / 2.0) * deviation;
+        let outside =
+            pairs as f64 / 2.0 - 0.5 - normal_quantile(0.5 + confidence / 2.0) * deviation;
         let rank = (libm::ceil(outside) as u64).clamp(1, pairs);
         let difference = |rank| difference_of_rank(experiment, control, rank);
         Self {
@@ -35,10 +39,12 @@ fn ties(sorted: &[f64]) -> f64 {
     sorted.chunk_by(|a, b| a == b).map(|run| run.len() as f64).map(|t| t * t * t - t).sum()
 }
 
-/// The pairwise difference with this rank, counted from 1. The differences are never stored, since there may be many millions.
+/// The pairwise difference with this rank, counted from 1. The differences are never stored, since
+/// there may be many millions.
 fn difference_of_rank(experiment: &[f64], control: &[f64], rank: u64) -> f64 {
     least_where(|limit| {
-        let at_most = |new: &f64| (control.len() - control.partition_point(|old| new - old > limit)) as u64;
+        let at_most =
+            |new: &f64| (control.len() - control.partition_point(|old| new - old > limit)) as u64;
         experiment.iter().map(at_most).sum::<u64>() >= rank
     })
 }
@@ -47,7 +53,8 @@ fn normal_quantile(share: f64) -> f64 {
     least_where(|z| libm::erfc(-z / SQRT_2) / 2.0 >= share)
 }
 
-/// The least number for which a condition holds that also holds for all greater numbers. Bisects the bits, so it takes 64 steps.
+/// The least number for which a condition holds that also holds for all greater numbers. Bisects
+/// the bits, so it takes 64 steps.
 fn least_where(holds: impl Fn(f64) -> bool) -> f64 {
     let number = |index: i64| f64::from_bits(index.unsigned_abs()).copysign(index as f64);
     let mut high = f64::INFINITY.to_bits() as i64;

@@ -13,8 +13,10 @@ fn scaled(factor: f64) -> Vec<f64> {
 #[test]
 fn only_a_large_change_in_the_bad_direction_is_worse() {
     use Comparison::{Pass, Worse};
-    let all =
-        |factor| [Direction::Increase, Direction::Decrease, Direction::Either].map(|d| compare(&scaled(factor), &scaled(1.0), d));
+    let all = |factor| {
+        [Direction::Increase, Direction::Decrease, Direction::Either]
+            .map(|d| compare(&scaled(factor), &scaled(1.0), d))
+    };
     assert_eq!(all(1.3), [Worse, Pass, Worse]);
     assert_eq!(all(0.7), [Pass, Worse, Worse]);
     assert_eq!([all(1.0), all(1.15), all(0.87)], [[Pass; 3]; 3]);
@@ -23,15 +25,22 @@ fn only_a_large_change_in_the_bad_direction_is_worse() {
 
 #[test]
 fn too_few_points_are_no_data() {
-    let with = |points| compare(&scaled(9.0)[..points], &scaled(1.0)[..points], Direction::Increase);
-    assert_eq!([0, POINTS_MIN - 1, POINTS_MIN].map(with), [Comparison::NoData, Comparison::NoData, Comparison::Worse]);
+    let with =
+        |points| compare(&scaled(9.0)[..points], &scaled(1.0)[..points], Direction::Increase);
+    assert_eq!(
+        [0, POINTS_MIN - 1, POINTS_MIN].map(with),
+        [Comparison::NoData, Comparison::NoData, Comparison::Worse]
+    );
     assert_eq!(compare(&[f64::NAN; 9], &scaled(1.0), Direction::Either), Comparison::NoData);
 }
 
 #[test]
 fn errors_where_there_were_none_are_worse() {
     assert_eq!(compare(&[0.5; 6], &[0.0; 6], Direction::Increase), Comparison::Worse);
-    assert_eq!(compare(&[0.0, 0.0, 0.0, 0.0, 0.0, 7.0], &[0.0; 6], Direction::Increase), Comparison::Pass);
+    assert_eq!(
+        compare(&[0.0, 0.0, 0.0, 0.0, 0.0, 7.0], &[0.0; 6], Direction::Increase),
+        Comparison::Pass
+    );
 }
 
 #[test]
@@ -46,7 +55,9 @@ fn number(value: &Value) -> f64 {
 
 fn is_close(found: f64, expected: &Value, tolerance: &Value) -> bool {
     let expected = number(expected);
-    found == expected || (found.is_nan() && expected.is_nan()) || (found - expected).abs() <= tolerance.as_f64().unwrap_or(1e-9)
+    found == expected
+        || (found.is_nan() && expected.is_nan())
+        || (found - expected).abs() <= tolerance.as_f64().unwrap_or(1e-9)
 }
 
 fn measure(name: &str) -> Measure {
@@ -61,10 +72,19 @@ fn measure(name: &str) -> Measure {
 fn config(case: &Value) -> Config {
     let (given, default) = (&case["config"], Config::default());
     let measure = given["effect_size_measure"].as_str().map_or(default.measure, measure);
-    let effect = |key: String| given[key].as_f64().unwrap_or(if measure == Measure::CommonLanguage { 0.5 } else { 1.0 });
-    let effects = |name| Effects { decrease: effect(format!("{name}_decrease")), increase: effect(format!("{name}_increase")) };
+    let effect = |key: String| {
+        given[key].as_f64().unwrap_or(if measure == Measure::CommonLanguage { 0.5 } else { 1.0 })
+    };
+    let effects = |name| Effects {
+        decrease: effect(format!("{name}_decrease")),
+        increase: effect(format!("{name}_increase")),
+    };
     Config {
-        algorithm: if case["algorithm"] == "mean_inequality" { Algorithm::MeanInequality } else { Algorithm::MannWhitney },
+        algorithm: if case["algorithm"] == "mean_inequality" {
+            Algorithm::MeanInequality
+        } else {
+            Algorithm::MannWhitney
+        },
         direction: match given["direction"].as_str() {
             Some("increase") => Direction::Increase,
             Some("decrease") => Direction::Decrease,
@@ -81,9 +101,11 @@ fn config(case: &Value) -> Config {
     }
 }
 
-/// Whether each expectation of the case is met. `None` for kinds of cases that test other parts of Kayenta.
+/// Whether each expectation of the case is met. `None` for kinds of cases that test other parts of
+/// Kayenta.
 fn is_met(case: &Value) -> Option<bool> {
-    let series = |name: &str| case[name].as_array().into_iter().flatten().map(number).collect::<Vec<f64>>();
+    let series =
+        |name: &str| case[name].as_array().into_iter().flatten().map(number).collect::<Vec<f64>>();
     let (experiment, control) = (series("experiment"), series("control"));
     let sorted = [&experiment, &control].map(|series| cleaned(series, false));
     let mut expected = case["expected"].as_object()?.iter();
@@ -124,16 +146,28 @@ fn is_met(case: &Value) -> Option<bool> {
 #[test]
 fn cases_of_kayenta_get_their_expected_results() {
     let named = std::env::var_os("GROUNDSWELL_TESTDATA").map(PathBuf::from);
-    let folder = named.clone().unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata"));
+    let folder = named.clone().unwrap_or_else(|| {
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata")
+    });
     let Ok(files) = fs::read_dir(folder.join("kayenta")) else {
         assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no folder kayenta");
-        eprintln!("SKIPPED: there is no ../shared/testdata/kayenta, and GROUNDSWELL_TESTDATA is not set");
+        eprintln!(
+            "SKIPPED: there is no ../shared/testdata/kayenta, and GROUNDSWELL_TESTDATA is not set"
+        );
         return;
     };
     let (mut tried, mut wrong) = (0, Vec::new());
-    for path in files.map(|file| file.unwrap().path()).filter(|path| path.extension().is_some_and(|end| end == "json")) {
+    for path in files
+        .map(|file| file.unwrap().path())
+        .filter(|path| path.extension().is_some_and(|end| end == "json"))
+    {
         let file: Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
-        for case in file["cases"].as_array().into_iter().flatten().filter(|case| case["solver_sensitive"].is_null()) {
+        for case in file["cases"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|case| case["solver_sensitive"].is_null())
+        {
             let Some(is_met) = is_met(case) else { continue };
             tried += 1;
             wrong.extend((!is_met).then(|| case["id"].to_string()));

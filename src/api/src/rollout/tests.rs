@@ -15,7 +15,11 @@ fn rollout_view_counts_targets_and_says_what_it_waits_for() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let canary = world.rollout(id).plan.waves[0].targets.clone();
-    let change = RolloutAction::AssignTargets { rollout: id, targets: canary.clone(), left_out: RoaringBitmap::new() };
+    let change = RolloutAction::AssignTargets {
+        rollout: id,
+        targets: canary.clone(),
+        left_out: RoaringBitmap::new(),
+    };
     world.ok(change);
 
     let shown = |world: &World| {
@@ -78,7 +82,8 @@ fn counts_in_lists_are_those_of_the_targets() {
     world.report(world.wave_targets(id).min().unwrap(), Some(&release), Progress::Healthy, true);
     (0..2).for_each(|_| drop(world.judge(id, Verdict::Pass).unwrap()));
     world.change_wave(id);
-    let failed = (world.wave_targets(id) & world.rollout(id).plan.waves[1].targets.clone()).min().unwrap();
+    let failed =
+        (world.wave_targets(id) & world.rollout(id).plan.waves[1].targets.clone()).min().unwrap();
     world.report(failed, Some(&release), Progress::Failed, false);
     compare(&world);
     world.ok(RolloutAction::Abort { rollout: id, why: None });
@@ -88,5 +93,11 @@ fn counts_in_lists_are_those_of_the_targets() {
     let stable = world.rollout(id).stable.clone();
     world.report(touched.min().unwrap(), stable.as_ref(), Progress::Healthy, true);
     compare(&world);
-    assert!(seen[1].failed == 1 && seen[1].healthy == 1 && seen[2].reverting > 1 && seen[3].restored == 1, "{seen:?}");
+    assert!(
+        seen[1].failed == 1
+            && seen[1].healthy == 1
+            && seen[2].reverting > 1
+            && seen[3].restored == 1,
+        "{seen:?}"
+    );
 }

@@ -1,8 +1,8 @@
-//! The objects of a cache in the content store: chunks that end where their content says, so that caches share what is equal, and an
-//! index of them. Knows nothing of files.
+//! The objects of a cache in the content store: chunks that end where their content says, so that
+//! caches share what is equal, and an index of them. Knows nothing of files.
 //!
-//! Each begins with a header that names its pipeline. So a server can tell of any digest whether a runner may have it, and an index
-//! that a runner made up leads to no other content.
+//! Each begins with a header that names its pipeline. So a server can tell of any digest whether a
+//! runner may have it, and an index that a runner made up leads to no other content.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +19,8 @@ use swell_model::digest::Digest;
 /// The first bytes of every object.
 pub const MAGIC: &[u8] = b"swellca1";
 
-/// Least, usual and most bytes of a chunk before compression. Each chunk costs a request and a sync on several servers.
+/// Least, usual and most bytes of a chunk before compression. Each chunk costs a request and a sync
+/// on several servers.
 const CHUNK_BYTES: (usize, usize, usize) = (256 << 10, 1 << 20, 4 << 20);
 
 /// The largest object, in bytes: a chunk that does not compress, or an index of 120,000.
@@ -40,8 +41,9 @@ fn body(object: &[u8]) -> io::Result<&[u8]> {
 
 /// Cuts a stream into chunks, each as its object.
 pub fn chunks(owner: Digest, stream: impl Read) -> impl Iterator<Item = io::Result<Vec<u8>>> {
-    StreamCDC::new(stream, CHUNK_BYTES.0, CHUNK_BYTES.1, CHUNK_BYTES.2)
-        .map(move |chunk| Ok([header(owner), zstd::bulk::compress(&chunk?.data, COMPRESSION_LEVEL)?].concat()))
+    StreamCDC::new(stream, CHUNK_BYTES.0, CHUNK_BYTES.1, CHUNK_BYTES.2).map(move |chunk| {
+        Ok([header(owner), zstd::bulk::compress(&chunk?.data, COMPRESSION_LEVEL)?].concat())
+    })
 }
 
 /// The stream that was cut into these objects.
@@ -85,17 +87,34 @@ impl CacheIndex {
 }
 
 /// The size of an object, if it is stored and begins with `prefix`.
-pub async fn size_if_begins_with(store: &dyn ContentStore, digest: Digest, prefix: &[u8]) -> Result<Option<u64>, StoreError> {
-    let Some(stored) = store.stat(digest).await?.filter(|stored| stored.size >= prefix.len() as u64) else { return Ok(None) };
-    let head: Vec<_> =
-        store.get_range(digest, 0..prefix.len() as u64).await?.try_collect().await.map_err(StoreError::Incoming)?;
+pub async fn size_if_begins_with(
+    store: &dyn ContentStore,
+    digest: Digest,
+    prefix: &[u8],
+) -> Result<Option<u64>, StoreError> {
+    let Some(stored) =
+        store.stat(digest).await?.filter(|stored| stored.size >= prefix.len() as u64)
+    else {
+        return Ok(None);
+    };
+    let head: Vec<_> = store
+        .get_range(digest, 0..prefix.len() as u64)
+        .await?
+        .try_collect()
+        .await
+        .map_err(StoreError::Incoming)?;
     Ok((head.concat() == prefix).then_some(stored.size))
 }
 
 /// An index with all chunks that it lists. None if it is lost or is no index.
-pub async fn objects_of(store: &dyn ContentStore, index: Digest) -> Result<Option<BTreeSet<Digest>>, StoreError> {
+pub async fn objects_of(
+    store: &dyn ContentStore,
+    index: Digest,
+) -> Result<Option<BTreeSet<Digest>>, StoreError> {
     match read_small(store, index, OBJECT_BYTES_MAX as u64).await {
-        Ok(object) => Ok(CacheIndex::from_object(&object).ok().map(|read| read.chunks.into_iter().chain([index]).collect())),
+        Ok(object) => Ok(CacheIndex::from_object(&object)
+            .ok()
+            .map(|read| read.chunks.into_iter().chain([index]).collect())),
         Err(StoreError::NotFound(_) | StoreError::TooLarge(_)) => Ok(None),
         Err(error) => Err(error),
     }

@@ -1,9 +1,10 @@
-//! Some paths of a workspace as one stream, and back. Blocking. Both the tree and the stream are a stranger's: no link is followed, and
-//! only folders, plain files and symbolic links are made, without owners, special bits or attributes.
+//! Some paths of a workspace as one stream, and back. Blocking. Both the tree and the stream are a
+//! stranger's: no link is followed, and only folders, plain files and symbolic links are made,
+//! without owners, special bits or attributes.
 //!
-//! Unlike an artifact it keeps times, by which build tools tell what is fresh, and links that lead anywhere, as those of a Python
-//! environment do. All names and times come first and all contents after them, so that files which were only written anew give the
-//! same chunks.
+//! Unlike an artifact it keeps times, by which build tools tell what is fresh, and links that lead
+//! anywhere, as those of a Python environment do. All names and times come first and all contents
+//! after them, so that files which were only written anew give the same chunks.
 
 use std::{
     collections::{BTreeMap, btree_map},
@@ -52,7 +53,8 @@ struct Listing {
 
 impl Listing {
     fn add(&mut self, path: Vec<u8>, entry: Entry) -> io::Result<()> {
-        check_path(&path).map_err(|why| io::Error::other(format!("one of its paths cannot be kept: {why}")))?;
+        check_path(&path)
+            .map_err(|why| io::Error::other(format!("one of its paths cannot be kept: {why}")))?;
         let (size, target) = match &entry {
             Entry::Folder => (0, 0),
             Entry::File { size, .. } => (*size, 0),
@@ -62,12 +64,19 @@ impl Listing {
         let btree_map::Entry::Vacant(place) = self.entries.entry(path) else { return Ok(()) };
         place.insert(entry);
         self.names_bytes += names_bytes;
-        self.disk_bytes = self.disk_bytes.saturating_add(size.max(1).div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES));
+        self.disk_bytes = self
+            .disk_bytes
+            .saturating_add(size.max(1).div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES));
         if self.disk_bytes > self.disk_bytes_max {
-            return Err(io::Error::other(format!("it takes more than {}; raise `build.disk`", ByteSize(self.disk_bytes_max))));
+            return Err(io::Error::other(format!(
+                "it takes more than {}; raise `build.disk`",
+                ByteSize(self.disk_bytes_max)
+            )));
         }
         if self.entries.len() as u64 > ENTRIES_MAX || self.names_bytes > NAMES_BYTES_MAX {
-            return Err(io::Error::other(format!("it has more than {ENTRIES_MAX} files, or their names are too long")));
+            return Err(io::Error::other(format!(
+                "it has more than {ENTRIES_MAX} files, or their names are too long"
+            )));
         }
         Ok(())
     }
@@ -75,13 +84,19 @@ impl Listing {
     /// Adds what is at `path`, and returns whether it is a folder.
     fn visit(&mut self, root: &mut Root, path: &[u8]) -> io::Result<bool> {
         let Some((folder, name)) = unless_absent(root.parent(path))? else { return Ok(false) };
-        let Some(stat) = unless_absent(fstatat(folder.as_fd(), name, AtFlags::AT_SYMLINK_NOFOLLOW))? else { return Ok(false) };
+        let Some(stat) =
+            unless_absent(fstatat(folder.as_fd(), name, AtFlags::AT_SYMLINK_NOFOLLOW))?
+        else {
+            return Ok(false);
+        };
         let kind = SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT;
         let entry = match kind {
             SFlag::S_IFDIR => Entry::Folder,
-            SFlag::S_IFREG => {
-                Entry::File { size: stat.st_size as u64, mode: stat.st_mode, modified: (stat.st_mtime, stat.st_mtime_nsec) }
-            }
+            SFlag::S_IFREG => Entry::File {
+                size: stat.st_size as u64,
+                mode: stat.st_mode,
+                modified: (stat.st_mtime, stat.st_mtime_nsec),
+            },
             SFlag::S_IFLNK => Entry::Link(readlinkat(folder.as_fd(), name)?.into_vec()),
             _ => return Ok(false),
         };
@@ -90,12 +105,19 @@ impl Listing {
     }
 
     fn add_tree(&mut self, root: &mut Root, top: &str) -> io::Result<()> {
-        let mut folders = Vec::from_iter(self.visit(root, top.as_bytes())?.then(|| top.as_bytes().to_vec()));
+        let mut folders =
+            Vec::from_iter(self.visit(root, top.as_bytes())?.then(|| top.as_bytes().to_vec()));
         if self.entries.contains_key(top.as_bytes()) {
-            top.match_indices('/').try_for_each(|(slash, _)| self.add(top[..slash].into(), Entry::Folder))?;
+            top.match_indices('/')
+                .try_for_each(|(slash, _)| self.add(top[..slash].into(), Entry::Folder))?;
         }
         while let Some(folder) = folders.pop() {
-            for found in Dir::openat(root.folder(&folder)?.as_fd(), ".", OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty())? {
+            for found in Dir::openat(
+                root.folder(&folder)?.as_fd(),
+                ".",
+                OFlag::O_RDONLY | OFlag::O_CLOEXEC,
+                Mode::empty(),
+            )? {
                 let found = found?;
                 let name = found.file_name().to_bytes();
                 let path = [&folder[..], &b"/"[..], name].concat();
@@ -112,7 +134,10 @@ impl Listing {
 fn unless_absent<T>(result: Result<T, impl Into<io::Error>>) -> io::Result<Option<T>> {
     match result.map_err(Into::<io::Error>::into) {
         Err(error)
-            if matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP)) =>
+            if matches!(
+                error.raw_os_error().map(Errno::from_raw),
+                Some(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP)
+            ) =>
         {
             Ok(None)
         }
@@ -122,7 +147,8 @@ fn unless_absent<T>(result: Result<T, impl Into<io::Error>>) -> io::Result<Optio
 
 /// The stream of some paths below a folder, which must not change while it is read.
 pub struct Snapshot {
-    /// Disk space of its files, holes and hard links as if they were written out. Zero if none of the paths exists.
+    /// Disk space of its files, holes and hard links as if they were written out. Zero if none of
+    /// the paths exists.
     pub disk_bytes: u64,
     root: Root,
     head: Cursor<Vec<u8>>,
@@ -133,7 +159,8 @@ pub struct Snapshot {
 impl Snapshot {
     /// Lists `paths` below `folder`. Fails if they take more than `disk_bytes_max`.
     pub fn of(folder: &Path, paths: &[String], disk_bytes_max: u64) -> io::Result<Self> {
-        let (mut root, mut listing) = (Root::open(folder)?, Listing { disk_bytes_max, ..Listing::default() });
+        let (mut root, mut listing) =
+            (Root::open(folder)?, Listing { disk_bytes_max, ..Listing::default() });
         paths.iter().try_for_each(|path| listing.add_tree(&mut root, path))?;
         let mut head = Vec::new();
         for entry in listing.entries.iter().map(Some).chain([None]) {
@@ -165,24 +192,32 @@ impl Read for Snapshot {
             let Some((path, entry)) = self.entries.next() else { return Ok(0) };
             if let Entry::File { size, .. } = entry {
                 let (folder, name) = self.root.parent(&path)?;
-                let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
-                self.file = Some(File::from(openat(folder.as_fd(), name, flags, Mode::empty())?).take(size));
+                let flags =
+                    OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+                self.file = Some(
+                    File::from(openat(folder.as_fd(), name, flags, Mode::empty())?).take(size),
+                );
             }
         }
     }
 }
 
-/// Writes the stream of a [`Snapshot`] into `folder`. Whatever is there already stays, as in an overlay.
+/// Writes the stream of a [`Snapshot`] into `folder`. Whatever is there already stays, as in an
+/// overlay.
 pub fn extract(stream: impl Read, folder: &Path, disk_bytes_max: u64) -> io::Result<()> {
-    let (mut root, mut listing) = (Root::open(folder)?, Listing { disk_bytes_max, ..Listing::default() });
+    let (mut root, mut listing) =
+        (Root::open(folder)?, Listing { disk_bytes_max, ..Listing::default() });
     let mut stream = io::BufReader::with_capacity(1 << 20, stream);
     // A byte of a name takes two at most.
     let mut head = stream.by_ref().take(2 * NAMES_BYTES_MAX);
-    while let Some((path, entry)) = rmp_serde::from_read::<_, Option<(Vec<u8>, Entry)>>(&mut head).map_err(io::Error::other)? {
+    while let Some((path, entry)) =
+        rmp_serde::from_read::<_, Option<(Vec<u8>, Entry)>>(&mut head).map_err(io::Error::other)?
+    {
         listing.add(path, entry)?;
     }
     for (path, entry) in listing.entries {
-        let mut content = stream.by_ref().take(if let Entry::File { size, .. } = entry { size } else { 0 });
+        let mut content =
+            stream.by_ref().take(if let Entry::File { size, .. } = entry { size } else { 0 });
         match unless_absent(create(&mut root, &path, entry, &mut content)) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => io::copy(&mut content, &mut io::sink())?,
@@ -230,7 +265,9 @@ mod tests {
     fn snapshot_keeps_times_and_links_follows_none_and_replaces_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let at = |path: &str| dir.path().join(path);
-        for path in ["from/a/deps/old", "from/a/deps/tool", "from/a/source", "to/a/deps/old", "outside/key"] {
+        for path in
+            ["from/a/deps/old", "from/a/deps/tool", "from/a/source", "to/a/deps/old", "outside/key"]
+        {
             fs::create_dir_all(at(path).parent().unwrap()).unwrap();
             fs::write(at(path), path).unwrap();
         }
@@ -245,7 +282,8 @@ mod tests {
         assert_eq!(fs::read_to_string(at("to/a/deps/old")).unwrap(), "to/a/deps/old");
         assert_eq!(fs::read_to_string(at("to/a/deps/tool")).unwrap(), "from/a/deps/tool");
         assert_eq!(fs::read_link(at("to/a/deps/link")).unwrap(), at("outside"));
-        let [from, to] = ["from/a/deps/tool", "to/a/deps/tool"].map(|path| at(path).metadata().unwrap());
+        let [from, to] =
+            ["from/a/deps/tool", "to/a/deps/tool"].map(|path| at(path).metadata().unwrap());
         assert_eq!((to.mode() & 0o7777, to.modified().unwrap()), (0o755, from.modified().unwrap()));
         File::create(at("from/a/deps/holes")).unwrap().set_len(1 << 40).unwrap();
         assert!(Snapshot::of(&at("from"), &paths, 1 << 30).is_err());
@@ -255,12 +293,21 @@ mod tests {
     fn hostile_stream_writes_nothing_outside_and_nothing_beyond_its_bound() {
         let outside = tempfile::tempdir().unwrap();
         let extracts = |entries: Vec<(&str, Entry)>| {
-            let entries = entries.into_iter().map(|(path, entry)| Some((path.as_bytes().to_vec(), entry))).chain([None]);
-            let stream: Vec<u8> = entries.flat_map(|entry| rmp_serde::to_vec(&entry).unwrap()).collect();
-            extract(&stream[..], tempfile::tempdir_in(outside.path()).unwrap().path(), 1 << 20).is_ok()
+            let entries = entries
+                .into_iter()
+                .map(|(path, entry)| Some((path.as_bytes().to_vec(), entry)))
+                .chain([None]);
+            let stream: Vec<u8> =
+                entries.flat_map(|entry| rmp_serde::to_vec(&entry).unwrap()).collect();
+            extract(&stream[..], tempfile::tempdir_in(outside.path()).unwrap().path(), 1 << 20)
+                .is_ok()
         };
         let file = |size| Entry::File { size, mode: 0o644, modified: (0, 0) };
-        assert!(extracts(vec![("up", Entry::Link(b"..".to_vec())), ("up/file", file(0)), ("up/folder", Entry::Folder)]));
+        assert!(extracts(vec![
+            ("up", Entry::Link(b"..".to_vec())),
+            ("up/file", file(0)),
+            ("up/folder", Entry::Folder)
+        ]));
         for entry in [("../file", file(0)), ("huge", file(u64::MAX)), ("cut", file(1))] {
             assert!(!extracts(vec![entry]));
         }

@@ -1,4 +1,5 @@
-//! The JSON of images, in OCI's and Docker's forms: indexes, manifests and configurations. Knows nothing of where they come from.
+//! The JSON of images, in OCI's and Docker's forms: indexes, manifests and configurations. Knows
+//! nothing of where they come from.
 
 use std::{collections::BTreeMap, fmt::Display};
 
@@ -84,7 +85,8 @@ struct RootFs {
 }
 
 impl Document {
-    /// Follows indexes to the manifest for `architecture`. Returns its configuration and then its layers.
+    /// Follows indexes to the manifest for `architecture`. Returns its configuration and then its
+    /// layers.
     pub async fn blobs<F: Future<Output = Result<Self, ImageError>>>(
         mut self,
         architecture: &str,
@@ -102,9 +104,12 @@ impl Document {
     }
 
     fn choose(&self, architecture: &str) -> Result<Digest, ImageError> {
-        let fits = |platform: &Platform| platform.os == "linux" && platform.architecture == architecture;
+        let fits =
+            |platform: &Platform| platform.os == "linux" && platform.architecture == architecture;
         let chosen = self.manifests.iter().find(|one| one.platform.as_ref().is_none_or(fits));
-        chosen.map(|one| one.digest).ok_or_else(|| invalid(format!("it has no manifest for linux/{architecture}")))
+        chosen
+            .map(|one| one.digest)
+            .ok_or_else(|| invalid(format!("it has no manifest for linux/{architecture}")))
     }
 }
 
@@ -117,12 +122,20 @@ fn check_count(layers: usize) -> Result<(), ImageError> {
 }
 
 /// Parses a stored document.
-pub(super) async fn read_json<T: DeserializeOwned>(store: &dyn ContentStore, digest: Digest) -> Result<T, ImageError> {
+pub(super) async fn read_json<T: DeserializeOwned>(
+    store: &dyn ContentStore,
+    digest: Digest,
+) -> Result<T, ImageError> {
     serde_json::from_slice(&read_small(store, digest, DOCUMENT_BYTES_MAX).await?).map_err(invalid)
 }
 
-/// Makes an image of a configuration and then its layers. Reads them all, so that no build is the first to find one damaged.
-pub(super) async fn assemble(store: &dyn ContentStore, blobs: &[Stored], wanted: &str) -> Result<Image, ImageError> {
+/// Makes an image of a configuration and then its layers. Reads them all, so that no build is the
+/// first to find one damaged.
+pub(super) async fn assemble(
+    store: &dyn ContentStore,
+    blobs: &[Stored],
+    wanted: &str,
+) -> Result<Image, ImageError> {
     let (first, stored) = blobs.split_first().ok_or_else(|| invalid("it has no configuration"))?;
     check_count(stored.len())?;
     let Configuration { os, architecture, config, rootfs } = read_json(store, first.digest).await?;
@@ -136,39 +149,81 @@ pub(super) async fn assemble(store: &dyn ContentStore, blobs: &[Stored], wanted:
     for (&stored, diff_id) in stored.iter().zip(rootfs.diff_ids) {
         layers.push(describe_layer(store, stored, diff_id).await?);
     }
-    config.unwrap_or_default().add_to(Image { digest: first.digest, architecture, layers, ..Image::default() })
+    config.unwrap_or_default().add_to(Image {
+        digest: first.digest,
+        architecture,
+        layers,
+        ..Image::default()
+    })
 }
 
-/// Checks a layer, and stores the manifest by which targets fetch it. The same layer always gets the same manifest.
-async fn describe_layer(store: &dyn ContentStore, Stored { digest, size }: Stored, diff_id: Digest) -> Result<Layer, ImageError> {
+/// Checks a layer, and stores the manifest by which targets fetch it. The same layer always gets
+/// the same manifest.
+async fn describe_layer(
+    store: &dyn ContentStore,
+    Stored { digest, size }: Stored,
+    diff_id: Digest,
+) -> Result<Layer, ImageError> {
     let wrong = |error: &dyn Display| invalid(format!("layer {}: {error}", digest.short()));
-    let checked = read_blocking(store.get_range(digest, 0..size).await?, move |layer| LayerPlan::read(layer, diff_id)).await?;
+    let checked = read_blocking(store.get_range(digest, 0..size).await?, move |layer| {
+        LayerPlan::read(layer, diff_id)
+    })
+    .await?;
     let unpacked_size = checked.map_err(|error| wrong(&error))?.disk_bytes.max(1);
-    let (mut hasher, mut chunks) = (ContentHasher::new(size), store.get_range(digest, 0..size).await?);
+    let (mut hasher, mut chunks) =
+        (ContentHasher::new(size), store.get_range(digest, 0..size).await?);
     while let Some(chunk) = chunks.try_next().await? {
         hasher.update(&chunk).map_err(|error| wrong(&error))?;
     }
     let Content { piece_length, pieces, .. } = hasher.finish();
-    let packed = Packed { digest, size, piece_length, pieces, unpacked_digest: diff_id, unpacked_size, files: 0 };
+    let packed = Packed {
+        digest,
+        size,
+        piece_length,
+        pieces,
+        unpacked_digest: diff_id,
+        unpacked_size,
+        files: 0,
+    };
     let pipeline = "image".parse().map_err(invalid)?;
-    let origin =
-        Origin { pipeline, build: None, commit: String::new(), git_ref: None, created_at: Timestamp(0), host_fingerprint: None };
-    let manifest = store.put(stream_of(Manifest::new(packed, origin).to_bytes()), None).await?.digest;
+    let origin = Origin {
+        pipeline,
+        build: None,
+        commit: String::new(),
+        git_ref: None,
+        created_at: Timestamp(0),
+        host_fingerprint: None,
+    };
+    let manifest =
+        store.put(stream_of(Manifest::new(packed, origin).to_bytes()), None).await?.digest;
     Ok(Layer { digest, size, diff_id, manifest, unpacked_size })
 }
 
 impl Execution {
     fn add_to(self, image: Image) -> Result<Image, ImageError> {
-        let command: Vec<String> = [self.entrypoint, self.cmd].into_iter().flatten().flatten().collect();
-        let (variables, folder, user) =
-            (self.env.unwrap_or_default(), self.working_dir.unwrap_or_default(), self.user.unwrap_or_default());
+        let command: Vec<String> =
+            [self.entrypoint, self.cmd].into_iter().flatten().flatten().collect();
+        let (variables, folder, user) = (
+            self.env.unwrap_or_default(),
+            self.working_dir.unwrap_or_default(),
+            self.user.unwrap_or_default(),
+        );
         let all = [variables.join(" "), command.join(" "), folder.clone(), user.clone()].concat();
         if all.len() > ENV_BYTES_MAX || all.contains('\0') {
-            return Err(invalid(format!("its environment and command exceed {ENV_BYTES_MAX} bytes, or have a zero byte")));
+            return Err(invalid(format!(
+                "its environment and command exceed {ENV_BYTES_MAX} bytes, or have a zero byte"
+            )));
         }
-        let pairs = variables.iter().filter_map(|variable| variable.split_once('=')).filter(|(name, _)| !name.is_empty());
+        let pairs = variables
+            .iter()
+            .filter_map(|variable| variable.split_once('='))
+            .filter(|(name, _)| !name.is_empty());
         let env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let ports = self.exposed_ports.into_iter().flatten().filter_map(|(port, _)| port.split('/').next()?.parse().ok());
+        let ports = self
+            .exposed_ports
+            .into_iter()
+            .flatten()
+            .filter_map(|(port, _)| port.split('/').next()?.parse().ok());
         Ok(Image { env, command, folder, user, ports: ports.take(PORTS_MAX).collect(), ..image })
     }
 }

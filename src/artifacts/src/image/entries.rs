@@ -1,4 +1,5 @@
-//! Reads a tar, plain or compressed with gzip or Zstandard, in bounded memory. Blocking. Knows nothing of what is in it.
+//! Reads a tar, plain or compressed with gzip or Zstandard, in bounded memory. Blocking. Knows
+//! nothing of what is in it.
 
 use std::{
     cell::Cell,
@@ -32,15 +33,23 @@ impl Read for Metered {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
         if count == 0 && self.total == self.content_end.get() {
-            // umoci ends a tar without padding its last file to a whole block, and Go's reader accepts that.
-            let padding = buffer.len().min((self.total.next_multiple_of(512) - self.total) as usize);
+            // umoci ends a tar without padding its last file to a whole block, and Go's reader
+            // accepts that.
+            let padding =
+                buffer.len().min((self.total.next_multiple_of(512) - self.total) as usize);
             buffer[..padding].fill(0);
             self.total += padding as u64;
             return Ok(padding);
         }
         self.total += count as u64;
-        let left = self.allowed.get().checked_sub(count as u64).filter(|_| self.total <= CONTENT_BYTES_MAX);
-        self.allowed.set(left.ok_or_else(|| io::Error::other("the tar exceeds 64 GiB, or one of its headers 2 MiB"))?);
+        let left = self
+            .allowed
+            .get()
+            .checked_sub(count as u64)
+            .filter(|_| self.total <= CONTENT_BYTES_MAX);
+        self.allowed.set(left.ok_or_else(|| {
+            io::Error::other("the tar exceeds 64 GiB, or one of its headers 2 MiB")
+        })?);
         self.hash.update(&buffer[..count]);
         Ok(count)
     }

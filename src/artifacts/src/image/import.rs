@@ -1,5 +1,6 @@
-//! Imports the tar of an OCI layout or of `docker save`. Its table of contents may come last, so each file is stored as it passes, and
-//! the sweep takes those that the image does not need. Nothing is written under a name that the archive chose.
+//! Imports the tar of an OCI layout or of `docker save`. Its table of contents may come last, so
+//! each file is stored as it passes, and the sweep takes those that the image does not need.
+//! Nothing is written under a name that the archive chose.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,7 +34,8 @@ const ENTRIES_MAX: usize = 2000;
 const CHUNK_BYTES: u64 = 256 << 10;
 
 /// Annotations that hold the name of an image, the better one first.
-const NAME_ANNOTATIONS: [&str; 2] = ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
+const NAME_ANNOTATIONS: [&str; 2] =
+    ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
 
 /// An image as `manifest.json` of `docker save` lists it.
 #[derive(Deserialize)]
@@ -61,12 +63,14 @@ impl Files {
 
     fn with_digest(&self, digest: Digest) -> Result<Stored, ImageError> {
         let stored = self.stored.values().find(|stored| stored.digest == digest);
-        stored.copied().ok_or_else(|| invalid(format!("{digest} is missing in the archive, or damaged")))
+        stored
+            .copied()
+            .ok_or_else(|| invalid(format!("{digest} is missing in the archive, or damaged")))
     }
 }
 
-/// Stores the image in `archive`. Returns it with `name`, or else with the one that the archive gives it. Of several images it takes
-/// the one of that name.
+/// Stores the image in `archive`. Returns it with `name`, or else with the one that the archive
+/// gives it. Of several images it takes the one of that name.
 pub async fn import(
     store: Arc<dyn ContentStore>,
     archive: ByteStream,
@@ -81,9 +85,17 @@ pub async fn import(
     } else {
         let mut index: Document = read_json(store, files.at("index.json")?.digest).await?;
         let name = choose(&mut index.manifests, annotated_names, name)?;
-        let read = move |digest: Digest| async move { read_json::<Document>(store, files.with_digest(digest)?.digest).await };
+        let read = move |digest: Digest| async move {
+            read_json::<Document>(store, files.with_digest(digest)?.digest).await
+        };
         let blobs = index.blobs(architecture, read).await?;
-        (name, blobs.iter().map(|blob| files.with_digest(blob.digest)).collect::<Result<Vec<_>, _>>()?)
+        (
+            name,
+            blobs
+                .iter()
+                .map(|blob| files.with_digest(blob.digest))
+                .collect::<Result<Vec<_>, _>>()?,
+        )
     };
     Ok((name, assemble(store, &blobs, architecture).await?))
 }
@@ -94,8 +106,11 @@ fn saved_blobs(
     name: Option<ImageName>,
 ) -> Result<(ImageName, Vec<Stored>), ImageError> {
     let name = choose(&mut images, |image| image.repo_tags.clone().unwrap_or_default(), name)?;
-    let [image] = &images[..] else { return Err(invalid(format!("the archive has {} images; save one", images.len()))) };
-    let blobs: Result<Vec<_>, _> = [&image.config].into_iter().chain(&image.layers).map(|path| files.at(path)).collect();
+    let [image] = &images[..] else {
+        return Err(invalid(format!("the archive has {} images; save one", images.len())));
+    };
+    let blobs: Result<Vec<_>, _> =
+        [&image.config].into_iter().chain(&image.layers).map(|path| files.at(path)).collect();
     Ok((name, blobs?))
 }
 
@@ -103,17 +118,23 @@ fn annotated_names(manifest: &Descriptor) -> Vec<String> {
     NAME_ANNOTATIONS.iter().filter_map(|key| manifest.annotations.get(*key)).cloned().collect()
 }
 
-/// Keeps the `images` called `name` if they have several names among them. Returns the name under which to import.
+/// Keeps the `images` called `name` if they have several names among them. Returns the name under
+/// which to import.
 fn choose<T>(
     images: &mut Vec<T>,
     names_of: impl Fn(&T) -> Vec<String>,
     name: Option<ImageName>,
 ) -> Result<ImageName, ImageError> {
-    let names: BTreeSet<String> = images.iter().filter_map(|image| names_of(image).into_iter().next()).collect();
+    let names: BTreeSet<String> =
+        images.iter().filter_map(|image| names_of(image).into_iter().next()).collect();
     if names.len() > 1 {
-        images.retain(|image| name.as_ref().is_some_and(|name| names_of(image).contains(&name.to_string())));
+        images.retain(|image| {
+            name.as_ref().is_some_and(|name| names_of(image).contains(&name.to_string()))
+        });
         if images.is_empty() {
-            return Err(invalid(format!("the archive has several images; give the name of one of {names:?}")));
+            return Err(invalid(format!(
+                "the archive has several images; give the name of one of {names:?}"
+            )));
         }
     }
     // A layout may have only a tag, such as `latest`.
@@ -121,7 +142,10 @@ fn choose<T>(
     name.or(own).ok_or_else(|| invalid("the archive has no name for it; give one"))
 }
 
-fn store_files(store: &Arc<dyn ContentStore>, archive: impl Read + 'static) -> Result<Files, ImageError> {
+fn store_files(
+    store: &Arc<dyn ContentStore>,
+    archive: impl Read + 'static,
+) -> Result<Files, ImageError> {
     let (mut files, mut count) = (Files::default(), 0);
     entries::for_each(archive, |path, entry| {
         count += 1;
@@ -131,7 +155,9 @@ fn store_files(store: &Arc<dyn ContentStore>, archive: impl Read + 'static) -> R
         let target = entry.link_name()?.unwrap_or_default().into_owned();
         match entry.header().entry_type() {
             EntryType::Regular => files.stored.extend([(path, store_file(store, entry)?)]),
-            EntryType::Symlink => files.links.extend([(path.clone(), rooted(&path.with_file_name(target))?)]),
+            EntryType::Symlink => {
+                files.links.extend([(path.clone(), rooted(&path.with_file_name(target))?)])
+            }
             EntryType::Link => files.links.extend([(path, rooted(&target)?)]),
             EntryType::Directory => {}
             _ => return Err(invalid(format!("{path:?} is no plain file"))),
@@ -149,7 +175,9 @@ fn store_file(store: &Arc<dyn ContentStore>, file: &mut impl Read) -> Result<Sto
     loop {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
         // A store that takes no more says why in its answer.
-        if file.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0 || sender.blocking_send(Ok(chunk.into())).is_err() {
+        if file.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)? == 0
+            || sender.blocking_send(Ok(chunk.into())).is_err()
+        {
             drop(sender);
             return Ok(runtime.block_on(stored)??);
         }

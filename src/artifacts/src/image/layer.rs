@@ -1,7 +1,9 @@
-//! Checks a layer, and applies it to the files of the layers below. Blocking. Knows nothing of how those are mounted.
+//! Checks a layer, and applies it to the files of the layers below. Blocking. Knows nothing of how
+//! those are mounted.
 //!
-//! A layer is read twice. The first time finds its digest, its size and its whiteouts, before anything is written. Whiteouts go first,
-//! since they hide only what is below, wherever they stand in the tar.
+//! A layer is read twice. The first time finds its digest, its size and its whiteouts, before
+//! anything is written. Whiteouts go first, since they hide only what is below, wherever they stand
+//! in the tar.
 
 use std::{
     collections::HashSet,
@@ -50,18 +52,27 @@ pub struct LayerPlan {
 }
 
 impl LayerPlan {
-    /// Reads a layer to its end. Fails unless it is a tar with the digest `diff_id`, and within bounds.
+    /// Reads a layer to its end. Fails unless it is a tar with the digest `diff_id`, and within
+    /// bounds.
     pub fn read(layer: impl Read + 'static, diff_id: Digest) -> io::Result<Self> {
-        let (mut plan, mut previous, mut inodes, mut path_bytes) = (Self::default(), PathBuf::from("/"), 0, 0);
+        let (mut plan, mut previous, mut inodes, mut path_bytes) =
+            (Self::default(), PathBuf::from("/"), 0, 0);
         let found = entries::for_each(layer, |path, entry| {
             // Folders on the way need no entries of their own.
-            let shared = path.iter().zip(previous.iter()).take_while(|(one, other)| one == other).count();
+            let shared =
+                path.iter().zip(previous.iter()).take_while(|(one, other)| one == other).count();
             let new = (path.iter().count() - shared).max(1) as u64;
             inodes += new;
             path_bytes += path.as_os_str().len();
-            plan.disk_bytes = plan.disk_bytes.saturating_add(entry.size()).saturating_add(new * INODE_BYTES);
-            if plan.disk_bytes > CONTENT_BYTES_MAX || inodes > INODES_MAX || path_bytes > PATH_BYTES_MAX {
-                return Err(io::Error::other(format!("it unpacks to more than 64 GiB or {INODES_MAX} files")));
+            plan.disk_bytes =
+                plan.disk_bytes.saturating_add(entry.size()).saturating_add(new * INODE_BYTES);
+            if plan.disk_bytes > CONTENT_BYTES_MAX
+                || inodes > INODES_MAX
+                || path_bytes > PATH_BYTES_MAX
+            {
+                return Err(io::Error::other(format!(
+                    "it unpacks to more than 64 GiB or {INODES_MAX} files"
+                )));
             }
             if let Some(name) = hidden_by(&path) {
                 if [&b""[..], b".", b".."].contains(&name) {
@@ -73,16 +84,24 @@ impl LayerPlan {
             Ok(())
         })?;
         if found != diff_id {
-            return Err(io::Error::other(format!("its tar is {found}, but the image's configuration says {diff_id}")));
+            return Err(io::Error::other(format!(
+                "its tar is {found}, but the image's configuration says {diff_id}"
+            )));
         }
         Ok(plan)
     }
 
-    /// Applies the same layer to `/`, following links as the image's own programs would. So the root of this thread must be the
-    /// image's. Returns the disk space that it takes, and fails beyond `bytes_max`.
+    /// Applies the same layer to `/`, following links as the image's own programs would. So the
+    /// root of this thread must be the image's. Returns the disk space that it takes, and fails
+    /// beyond `bytes_max`.
     pub fn apply_to_root(self, layer: impl Read + 'static, bytes_max: u64) -> io::Result<u64> {
         self.whiteouts.iter().try_for_each(|path| hide(path).map_err(at(path)))?;
-        let mut writer = Writer { disk_bytes: self.disk_bytes, bytes_max, written: HashSet::new(), folders: Vec::new() };
+        let mut writer = Writer {
+            disk_bytes: self.disk_bytes,
+            bytes_max,
+            written: HashSet::new(),
+            folders: Vec::new(),
+        };
         entries::for_each(layer, |path, entry| writer.write(&path, entry).map_err(at(&path)))?;
         // Last, since each entry changes the time of its folder.
         for (path, time) in writer.folders.iter().filter(|(path, _)| path.is_dir()) {
@@ -102,15 +121,20 @@ fn hidden_by(path: &Path) -> Option<&[u8]> {
 
 fn hide(whiteout: &Path) -> io::Result<()> {
     // Not through a link: the layer may put a folder in its place, and means that one.
-    let folder = whiteout.parent().filter(|folder| folder.is_dir() && folder.canonicalize().is_ok_and(|real| real == *folder));
+    let folder = whiteout.parent().filter(|folder| {
+        folder.is_dir() && folder.canonicalize().is_ok_and(|real| real == *folder)
+    });
     match folder.zip(hidden_by(whiteout)) {
-        Some((folder, name)) if name == OPAQUE => fs::read_dir(folder)?.try_for_each(|entry| remove(&entry?.path())),
+        Some((folder, name)) if name == OPAQUE => {
+            fs::read_dir(folder)?.try_for_each(|entry| remove(&entry?.path()))
+        }
         Some((folder, name)) => remove(&folder.join(OsStr::from_bytes(name))),
         None => Ok(()),
     }
 }
 
-/// Removes whatever is at `path`. It moves no folder, which an overlay refuses for those of lower layers.
+/// Removes whatever is at `path`. It moves no folder, which an overlay refuses for those of lower
+/// layers.
 fn remove(path: &Path) -> io::Result<()> {
     let mut pending = vec![path.to_owned()];
     while let Some(path) = pending.pop() {
@@ -118,7 +142,9 @@ fn remove(path: &Path) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => fs::remove_file(&path)?,
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
-                let inside = fs::read_dir(&path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+                let inside = fs::read_dir(&path)?
+                    .map(|entry| Ok(entry?.path()))
+                    .collect::<io::Result<Vec<_>>>()?;
                 if inside.is_empty() {
                     return Err(error);
                 }
@@ -141,7 +167,9 @@ struct Writer {
 
 impl Writer {
     fn write(&mut self, path: &Path, entry: &mut Entry<'_>) -> io::Result<()> {
-        let Some(parent) = path.parent().filter(|_| hidden_by(path).is_none()) else { return Ok(()) };
+        let Some(parent) = path.parent().filter(|_| hidden_by(path).is_none()) else {
+            return Ok(());
+        };
         fs::create_dir_all(parent)?;
         let kind = entry.header().entry_type();
         if !(kind.is_dir() && path.symlink_metadata().is_ok_and(|found| found.is_dir())) {
@@ -185,7 +213,8 @@ impl Writer {
     }
 }
 
-/// Sets owner, mode and extended attributes, without those that give privileges or mean something to an overlay.
+/// Sets owner, mode and extended attributes, without those that give privileges or mean something
+/// to an overlay.
 fn set_attributes(path: &Path, entry: &mut Entry<'_>) -> io::Result<()> {
     let header = entry.header();
     let id = |id: io::Result<u64>| Some(u16::try_from(id.unwrap_or(0)).map_or(NOBODY, u32::from));
@@ -197,7 +226,9 @@ fn set_attributes(path: &Path, entry: &mut Entry<'_>) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(header.mode()? & allowed))?;
     for extension in entry.pax_extensions()?.into_iter().flatten().flatten() {
         let name = extension.key_bytes().strip_prefix(b"SCHILY.xattr.");
-        if let Some(name) = name.filter(|name| name.starts_with(b"user.") && !name.starts_with(b"user.overlay.")) {
+        if let Some(name) =
+            name.filter(|name| name.starts_with(b"user.") && !name.starts_with(b"user.overlay."))
+        {
             xattr::set(path, OsStr::from_bytes(name), extension.value_bytes())?;
         }
     }

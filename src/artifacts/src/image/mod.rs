@@ -1,6 +1,8 @@
-//! OCI images as bytes: from a file or a registry into the content store, and from there onto a disk. Knows nothing of mounts or state.
+//! OCI images as bytes: from a file or a registry into the content store, and from there onto a
+//! disk. Knows nothing of mounts or state.
 //!
-//! - `import`, `registry`: the two ways in; `documents`: manifests and configurations, which both read
+//! - `import`, `registry`: the two ways in; `documents`: manifests and configurations, which both
+//!   read
 //! - `layer`: checks and unpacks one layer; `entries`: reads a tar that anybody may have made
 
 mod documents;

@@ -1,4 +1,5 @@
-//! Pulls an image from a registry that the server's operator has named. The one place that knows oci-client.
+//! Pulls an image from a registry that the server's operator has named. The one place that knows
+//! oci-client.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -6,7 +7,10 @@ use futures::StreamExt as _;
 use oci_client::{
     Client, Reference,
     client::{Certificate, CertificateEncoding, ClientConfig, ClientProtocol},
-    manifest::{IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE},
+    manifest::{
+        IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE,
+        OCI_IMAGE_MEDIA_TYPE,
+    },
     secrets::RegistryAuth,
 };
 use serde::Deserialize;
@@ -25,8 +29,12 @@ use swell_model::{
 };
 use swell_system::{error_chain::chain, files::failed};
 
-const ACCEPTED: &[&str] =
-    &[OCI_IMAGE_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, IMAGE_MANIFEST_LIST_MEDIA_TYPE];
+const ACCEPTED: &[&str] = &[
+    OCI_IMAGE_MEDIA_TYPE,
+    OCI_IMAGE_INDEX_MEDIA_TYPE,
+    IMAGE_MANIFEST_MEDIA_TYPE,
+    IMAGE_MANIFEST_LIST_MEDIA_TYPE,
+];
 
 /// Time for a manifest, and the longest silence within a layer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
@@ -55,16 +63,24 @@ pub async fn pull(
     architecture: &str,
 ) -> Result<Image, ImageError> {
     let reference: Reference = name.as_str().parse().map_err(invalid)?;
-    // A first part without dot or port is taken for a user of Docker's own registry, which must not get the login.
+    // A first part without dot or port is taken for a user of Docker's own registry, which must not
+    // get the login.
     if reference.registry() != registry.host {
-        return Err(ImageError::Registry(format!("write the host `{}` with its domain or port", registry.host)));
+        return Err(ImageError::Registry(format!(
+            "write the host `{}` with its domain or port",
+            registry.host
+        )));
     }
     let remote = &Remote { client: client(registry).await?, auth: auth(login)?, reference };
     let top = remote.document(remote.reference.clone()).await?;
-    let read = move |digest: Digest| remote.document(remote.reference.clone_with_digest(digest.to_string()));
+    let read = move |digest: Digest| {
+        remote.document(remote.reference.clone_with_digest(digest.to_string()))
+    };
     let mut blobs = Vec::new();
     for blob in top.blobs(architecture, read).await? {
-        blobs.push(timeout(BLOB_WITHIN, remote.store_blob(store, blob)).await.map_err(not_pulled)??);
+        blobs.push(
+            timeout(BLOB_WITHIN, remote.store_blob(store, blob)).await.map_err(not_pulled)??,
+        );
     }
     assemble(store, &blobs, architecture).await
 }
@@ -92,9 +108,12 @@ async fn client(registry: &RegistrySettings) -> Result<Client, ImageError> {
 
 fn auth(login: Option<SecretValue>) -> Result<RegistryAuth, ImageError> {
     let Some(login) = login else { return Ok(RegistryAuth::Anonymous) };
-    let parts = str::from_utf8(&login.0).ok().and_then(|text| text.trim_end_matches(['\r', '\n']).split_once(':'));
-    let (user, password) =
-        parts.ok_or_else(|| ImageError::Registry("the secret of its login is not `USER:PASSWORD`".to_owned()))?;
+    let parts = str::from_utf8(&login.0)
+        .ok()
+        .and_then(|text| text.trim_end_matches(['\r', '\n']).split_once(':'));
+    let (user, password) = parts.ok_or_else(|| {
+        ImageError::Registry("the secret of its login is not `USER:PASSWORD`".to_owned())
+    })?;
     Ok(RegistryAuth::Basic(user.to_owned(), password.to_owned()))
 }
 
@@ -108,7 +127,9 @@ struct Remote {
 impl Remote {
     /// Fetches a manifest or index. The client holds it to the digest that `reference` may have.
     async fn document(&self, reference: Reference) -> Result<Document, ImageError> {
-        let pulled = timeout(ANSWER_WITHIN, self.client.pull_manifest_raw(&reference, &self.auth, ACCEPTED)).await;
+        let pulled =
+            timeout(ANSWER_WITHIN, self.client.pull_manifest_raw(&reference, &self.auth, ACCEPTED))
+                .await;
         serde_json::from_slice(&pulled.map_err(not_pulled)?.map_err(not_pulled)?.0).map_err(invalid)
     }
 
@@ -124,7 +145,12 @@ impl Remote {
         }
         // By its digest alone: addresses that a manifest names for a layer are not followed.
         let text = digest.to_string();
-        let content = self.client.pull_blob_stream(&self.reference, text.as_str()).await.map_err(not_pulled)?.stream;
+        let content = self
+            .client
+            .pull_blob_stream(&self.reference, text.as_str())
+            .await
+            .map_err(not_pulled)?
+            .stream;
         let mut left = size;
         let bounded = content.map(move |chunk| -> io::Result<bytes::Bytes> {
             let chunk = chunk?;
@@ -132,7 +158,9 @@ impl Remote {
             Ok(chunk)
         });
         store.put(bounded.boxed(), Some(digest)).await.map_err(|error| match error {
-            StoreError::Incoming(_) | StoreError::Mismatch { .. } | StoreError::Stalled(_) => not_pulled(error),
+            StoreError::Incoming(_) | StoreError::Mismatch { .. } | StoreError::Stalled(_) => {
+                not_pulled(error)
+            }
             error => error.into(),
         })
     }

@@ -1,4 +1,5 @@
-//! Archives and layers that are refused. Whole images are imported, pulled and built in by `tests/system/images.rs`.
+//! Archives and layers that are refused. Whole images are imported, pulled and built in by
+//! `tests/system/images.rs`.
 
 use std::{io::Cursor, sync::Arc};
 
@@ -53,20 +54,33 @@ fn layer_may_end_right_after_its_last_file_but_not_within_it() {
 
 #[test]
 fn folders_without_entries_count_toward_the_size_of_a_layer() {
-    assert_eq!(plan(&[file("a/b/c", "12"), file("a/b/d", "3")].concat()).unwrap().disk_bytes, 4 * 4096 + 3);
+    assert_eq!(
+        plan(&[file("a/b/c", "12"), file("a/b/d", "3")].concat()).unwrap().disk_bytes,
+        4 * 4096 + 3
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn saved_image_is_chosen_by_name_and_held_to_its_configuration() {
     let dir = tempfile::tempdir().unwrap();
-    let store: Arc<dyn ContentStore> =
-        Arc::new(Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap());
+    let store: Arc<dyn ContentStore> = Arc::new(
+        Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap(),
+    );
     let layer = file("a", "1");
     let config = json!({ "os": "linux", "architecture": "arm64", "rootfs": { "diff_ids": [Digest::of(&layer)] } }).to_string();
-    let list = json!(["good", "forged", "missing"].map(|name| json!({ "Config": "c", "RepoTags": [name], "Layers": [name] })));
-    let tar = [file("c", &config), file("good", &layer), file("forged", file("a", "2")), file("manifest.json", list.to_string())];
-    let run =
-        |name: &str, architecture: &'static str| import(store.clone(), stream_of(tar.concat()), name.parse().ok(), architecture);
+    let list = json!(
+        ["good", "forged", "missing"]
+            .map(|name| json!({ "Config": "c", "RepoTags": [name], "Layers": [name] }))
+    );
+    let tar = [
+        file("c", &config),
+        file("good", &layer),
+        file("forged", file("a", "2")),
+        file("manifest.json", list.to_string()),
+    ];
+    let run = |name: &str, architecture: &'static str| {
+        import(store.clone(), stream_of(tar.concat()), name.parse().ok(), architecture)
+    };
     assert_eq!(run("good", "arm64").await.unwrap().1.digest, Digest::of(config.as_bytes()));
     for (name, architecture, words) in [
         ("", "arm64", "several images"),

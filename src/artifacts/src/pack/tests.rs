@@ -36,14 +36,22 @@ fn archive_matches_its_figures_and_is_read_by_gnu_tar() {
     assert_eq!(packed.size, bytes.len() as u64);
     assert_eq!(packed.pieces, bytes.chunks(1 << 20).map(Digest::of).collect::<Vec<_>>());
     let tar = zstd::decode_all(&bytes[..]).unwrap();
-    assert_eq!((packed.unpacked_digest, packed.unpacked_size), (Digest::of(&tar), tar.len() as u64));
+    assert_eq!(
+        (packed.unpacked_digest, packed.unpacked_size),
+        (Digest::of(&tar), tar.len() as u64)
+    );
     assert_eq!(packed.files, 4);
 
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), &tar).unwrap();
-    let listed = Command::new("tar").args(["--utc", "--numeric-owner", "-tvf"]).arg(file.path()).output().unwrap();
+    let listed = Command::new("tar")
+        .args(["--utc", "--numeric-owner", "-tvf"])
+        .arg(file.path())
+        .output()
+        .unwrap();
     let listed = String::from_utf8(listed.stdout).unwrap();
-    let lines: Vec<_> = listed.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+    let lines: Vec<_> =
+        listed.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     let when = "2023-11-14 22:13";
     assert_eq!(
         lines,
@@ -96,7 +104,9 @@ fn too_large_tree_is_refused_before_it_is_read() {
         kind: Kind::File(FileNode { executable: false, size, links: 1, inode: (0, 0) }),
     };
     assert!(tar_size_max(Path::new("out"), &[sized(62 << 30)]).is_ok());
-    let error = tar_size_max(Path::new("out"), &[sized(40 << 30), sized(24 << 30)]).unwrap_err().to_string();
+    let error = tar_size_max(Path::new("out"), &[sized(40 << 30), sized(24 << 30)])
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("63 GiB") && error.contains("package less"), "{error}");
 }
 
@@ -124,7 +134,10 @@ fn names_beyond_memory_bound_are_refused() {
 
 #[test]
 fn missing_folder_and_full_disk_are_errors() {
-    assert!(matches!(pack(Path::new("/nonexistent"), Vec::new(), OPTIONS), Err(PackError::Read { .. })));
+    assert!(matches!(
+        pack(Path::new("/nonexistent"), Vec::new(), OPTIONS),
+        Err(PackError::Read { .. })
+    ));
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("file"), super::super::testing::noise(1 << 20)).unwrap();
     let full = fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
@@ -157,7 +170,8 @@ fn trees() -> impl Strategy<Value = Vec<(Vec<u8>, Made)>> {
     prop::collection::vec((path, made), 1..12)
 }
 
-/// Makes the tree; paths that another entry blocks are passed over, the same ones in each order of `entries` only if they were unique.
+/// Makes the tree; paths that another entry blocks are passed over, the same ones in each order of
+/// `entries` only if they were unique.
 fn make(dir: &Path, entries: &[(Vec<u8>, Made)], mode: u32, age_secs: u64) {
     let time = SystemTime::now() - Duration::from_secs(age_secs);
     let anchor = dir.join("anchor");
@@ -184,8 +198,12 @@ fn consistent(mut entries: Vec<(Vec<u8>, Made)>) -> Vec<(Vec<u8>, Made)> {
     entries.sort_by(|a, b| a.0.cmp(&b.0));
     entries.dedup_by(|a, b| a.0 == b.0);
     let all = entries.clone();
-    let below = |path: &[u8], other: &[u8]| path.len() > other.len() && path.starts_with(other) && path[other.len()] == b'/';
-    entries.retain(|(path, _)| !all.iter().any(|(other, made)| !matches!(made, Made::Folder) && below(path, other)));
+    let below = |path: &[u8], other: &[u8]| {
+        path.len() > other.len() && path.starts_with(other) && path[other.len()] == b'/'
+    };
+    entries.retain(|(path, _)| {
+        !all.iter().any(|(other, made)| !matches!(made, Made::Folder) && below(path, other))
+    });
     entries
 }
 
@@ -201,7 +219,11 @@ fn seen(dir: &Path) -> Vec<(Vec<u8>, String)> {
         } else if metadata.is_symlink() {
             format!("link to {:?}", fs::read_link(entry.path()).unwrap())
         } else {
-            format!("{:?} {}", Digest::of(&fs::read(entry.path()).unwrap()), metadata.permissions().mode() & 0o100)
+            format!(
+                "{:?} {}",
+                Digest::of(&fs::read(entry.path()).unwrap()),
+                metadata.permissions().mode() & 0o100
+            )
         };
         all.push((path, what));
     }

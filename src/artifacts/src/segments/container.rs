@@ -1,4 +1,5 @@
-//! What all segments share: blocks that are read one by one, and an index at the end that says where they are.
+//! What all segments share: blocks that are read one by one, and an index at the end that says
+//! where they are.
 //!
 //! | bytes | what |
 //! |---|---|
@@ -11,8 +12,8 @@
 //! | 32 | SHA-256 of the compressed index |
 //! | 8 | `SWELLSEG` |
 //!
-//! The index holds place, sizes and SHA-256 of every block, so each part is checked when it is read, and a segment that was cut or changed
-//! is refused. Knows nothing of what the parts hold.
+//! The index holds place, sizes and SHA-256 of every block, so each part is checked when it is
+//! read, and a segment that was cut or changed is refused. Knows nothing of what the parts hold.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -66,12 +67,18 @@ impl Writer {
         let offset = self.len();
         let (compressed, raw_bytes) = compress(raw)?;
         self.0.extend_from_slice(&compressed);
-        Ok(BlockPlace { offset, bytes: compressed.len() as u32, raw_bytes, digest: Digest::of(&compressed) })
+        Ok(BlockPlace {
+            offset,
+            bytes: compressed.len() as u32,
+            raw_bytes,
+            digest: Digest::of(&compressed),
+        })
     }
 
     /// Appends the index and returns the whole segment.
     pub fn finish(mut self, index: &impl Serialize) -> Result<Vec<u8>> {
-        let raw = rmp_serde::to_vec_named(index).map_err(|error| SegmentError::Unwritable(error.to_string()))?;
+        let raw = rmp_serde::to_vec_named(index)
+            .map_err(|error| SegmentError::Unwritable(error.to_string()))?;
         let (compressed, raw_bytes) = compress(&raw)?;
         self.0.extend_from_slice(&compressed);
         self.0.extend_from_slice(&(compressed.len() as u32).to_be_bytes());
@@ -84,8 +91,9 @@ impl Writer {
 
 fn compress(raw: &[u8]) -> Result<(Vec<u8>, u32)> {
     let raw_bytes = u32::try_from(raw.len()).ok().filter(|bytes| *bytes <= PART_BYTES_MAX);
-    let raw_bytes =
-        raw_bytes.ok_or_else(|| SegmentError::Unwritable(format!("{} bytes are too many for one part", raw.len())))?;
+    let raw_bytes = raw_bytes.ok_or_else(|| {
+        SegmentError::Unwritable(format!("{} bytes are too many for one part", raw.len()))
+    })?;
     let compressed = zstd::bulk::compress(raw, COMPRESSION_LEVEL);
     Ok((compressed.map_err(|error| SegmentError::Unwritable(error.to_string()))?, raw_bytes))
 }
@@ -99,10 +107,13 @@ pub struct IndexPlace {
     digest: Digest,
 }
 
-/// Finds the index of `segment`, which has `size` bytes and ends with `end`. `head`: its first bytes.
+/// Finds the index of `segment`, which has `size` bytes and ends with `end`. `head`: its first
+/// bytes.
 pub fn find_index(segment: Digest, size: u64, end: &[u8]) -> Result<IndexPlace> {
     let damaged = |cause: &str| SegmentError::Damaged { segment, cause: cause.to_owned() };
-    let (_, tail) = end.split_at_checked(end.len().wrapping_sub(TAIL_BYTES)).ok_or_else(|| damaged("it is too short"))?;
+    let (_, tail) = end
+        .split_at_checked(end.len().wrapping_sub(TAIL_BYTES))
+        .ok_or_else(|| damaged("it is too short"))?;
     let (bytes, rest) = tail.split_at(4);
     let (raw_bytes, rest) = rest.split_at(4);
     let (digest, magic) = rest.split_at(32);
@@ -127,16 +138,27 @@ pub const fn head_bytes() -> u64 {
 pub fn check_head(segment: Digest, head: &[u8]) -> Result<()> {
     match head.split_last() {
         Some((&FORMAT, magic)) if magic == MAGIC => Ok(()),
-        Some((&format, magic)) if magic == MAGIC => Err(SegmentError::UnknownFormat { segment, format }),
-        _ => Err(SegmentError::Damaged { segment, cause: "it does not begin as one does".to_owned() }),
+        Some((&format, magic)) if magic == MAGIC => {
+            Err(SegmentError::UnknownFormat { segment, format })
+        }
+        _ => Err(SegmentError::Damaged {
+            segment,
+            cause: "it does not begin as one does".to_owned(),
+        }),
     }
 }
 
 /// The index in `compressed`.
-pub fn read_index<T: DeserializeOwned>(segment: Digest, place: &IndexPlace, compressed: &[u8]) -> Result<T> {
+pub fn read_index<T: DeserializeOwned>(
+    segment: Digest,
+    place: &IndexPlace,
+    compressed: &[u8],
+) -> Result<T> {
     let raw = decompress(segment, place.digest, place.raw_bytes, compressed)?;
-    rmp_serde::from_slice(&raw)
-        .map_err(|error| SegmentError::Damaged { segment, cause: format!("its index is unreadable: {error}") })
+    rmp_serde::from_slice(&raw).map_err(|error| SegmentError::Damaged {
+        segment,
+        cause: format!("its index is unreadable: {error}"),
+    })
 }
 
 /// The content of the block in `compressed`.
@@ -144,7 +166,12 @@ pub fn read_block(segment: Digest, place: &BlockPlace, compressed: &[u8]) -> Res
     decompress(segment, place.digest, place.raw_bytes, compressed)
 }
 
-fn decompress(segment: Digest, digest: Digest, raw_bytes: u32, compressed: &[u8]) -> Result<Vec<u8>> {
+fn decompress(
+    segment: Digest,
+    digest: Digest,
+    raw_bytes: u32,
+    compressed: &[u8],
+) -> Result<Vec<u8>> {
     let damaged = |cause: String| SegmentError::Damaged { segment, cause };
     if Digest::of(compressed) != digest {
         return Err(damaged("a part of it does not match its digest".to_owned()));
@@ -152,7 +179,8 @@ fn decompress(segment: Digest, digest: Digest, raw_bytes: u32, compressed: &[u8]
     if raw_bytes > PART_BYTES_MAX {
         return Err(damaged(format!("a part of {raw_bytes} bytes is too large")));
     }
-    let raw = zstd::bulk::decompress(compressed, raw_bytes as usize).map_err(|error| damaged(error.to_string()))?;
+    let raw = zstd::bulk::decompress(compressed, raw_bytes as usize)
+        .map_err(|error| damaged(error.to_string()))?;
     if raw.len() == raw_bytes as usize {
         Ok(raw)
     } else {

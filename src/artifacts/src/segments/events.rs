@@ -1,7 +1,9 @@
-//! Segments of events: a range of the event log in its order, with an index by subject. Knows nothing of the event store.
+//! Segments of events: a range of the event log in its order, with an index by subject. Knows
+//! nothing of the event store.
 //!
-//! An event is written without the hash of what is before it; reading computes it again from the first hash of its block. So what was read
-//! is one chain with what its neighbors hold, or it is refused.
+//! An event is written without the hash of what is before it; reading computes it again from the
+//! first hash of its block. So what was read is one chain with what its neighbors hold, or it is
+//! refused.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
@@ -96,7 +98,8 @@ pub struct EventsWriter {
 }
 
 impl EventsWriter {
-    /// Begins after an event with which the chain's hash is `previous` (zeros before the first of all).
+    /// Begins after an event with which the chain's hash is `previous` (zeros before the first of
+    /// all).
     pub fn new(previous: Digest) -> Self {
         Self {
             output: Writer::new(),
@@ -133,13 +136,17 @@ impl EventsWriter {
     /// When it does not follow the one before it.
     pub fn push(&mut self, event: &Event) -> Result<()> {
         if event.previous != self.head || self.count > 0 && event.seq <= self.last {
-            return Err(SegmentError::Unwritable(format!("event {} does not follow the one before it", event.seq)));
+            return Err(SegmentError::Unwritable(format!(
+                "event {} does not follow the one before it",
+                event.seq
+            )));
         }
         if self.block_events == 0 {
             (self.block_first, self.block_previous) = (event.seq, self.head);
         }
         let bare = Event { previous: Digest::default(), ..event.clone() };
-        let bytes = rmp_serde::to_vec_named(&bare).map_err(|error| SegmentError::Unwritable(error.to_string()))?;
+        let bytes = rmp_serde::to_vec_named(&bare)
+            .map_err(|error| SegmentError::Unwritable(error.to_string()))?;
         self.block.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
         self.block.extend_from_slice(&bytes);
         let number = self.blocks.len() as u32;
@@ -152,17 +159,27 @@ impl EventsWriter {
         if self.count == 0 {
             self.first_at = event.at;
         }
-        (self.last, self.last_at, self.head) = (event.seq, self.last_at.max(event.at), event.chain_hash());
+        (self.last, self.last_at, self.head) =
+            (event.seq, self.last_at.max(event.at), event.chain_hash());
         self.numbers.add(event.seq.index, event.seq.index);
         self.about.add(&event.subject);
         self.count += 1;
         self.block_events += 1;
-        if self.block_events >= BLOCK_EVENTS || self.block.len() >= BLOCK_BYTES { self.end_block() } else { Ok(()) }
+        if self.block_events >= BLOCK_EVENTS || self.block.len() >= BLOCK_BYTES {
+            self.end_block()
+        } else {
+            Ok(())
+        }
     }
 
     fn end_block(&mut self) -> Result<()> {
         let place = self.output.block(&self.block)?;
-        self.blocks.push(EventBlock { place, first: self.block_first, last: self.last, previous: self.block_previous });
+        self.blocks.push(EventBlock {
+            place,
+            first: self.block_first,
+            last: self.last,
+            previous: self.block_previous,
+        });
         self.block.clear();
         self.block_events = 0;
         Ok(())
@@ -180,10 +197,12 @@ impl EventsWriter {
             self.end_block()?;
         }
         let subjects = self.subjects.into_iter().collect();
-        let index = EventsIndex { blocks: self.blocks, head: self.head, subjects, people: self.people };
+        let index =
+            EventsIndex { blocks: self.blocks, head: self.head, subjects, people: self.people };
         let bytes = self.output.finish(&index)?;
         // The log index of the next segment's first event may be the last one's.
-        let range = (self.numbers.min().unwrap_or_default(), self.numbers.max().unwrap_or_default());
+        let range =
+            (self.numbers.min().unwrap_or_default(), self.numbers.max().unwrap_or_default());
         let mut numbers = NumberRanges::default();
         numbers.add(range.0, range.1);
         let summary = SegmentSummary {
@@ -207,23 +226,39 @@ fn decode(segment: Digest, raw: &[u8], previous: Digest, head: Digest) -> Result
     let mut events = Vec::new();
     let (mut rest, mut chain) = (raw, previous);
     while !rest.is_empty() {
-        let (length, after) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("a block is cut".to_owned()))?;
+        let (length, after) =
+            rest.split_first_chunk::<4>().ok_or_else(|| damaged("a block is cut".to_owned()))?;
         let length = u32::from_be_bytes(*length) as usize;
-        let (bytes, after) = after.split_at_checked(length).ok_or_else(|| damaged("a block is cut".to_owned()))?;
-        let mut event: Event = rmp_serde::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
+        let (bytes, after) =
+            after.split_at_checked(length).ok_or_else(|| damaged("a block is cut".to_owned()))?;
+        let mut event: Event =
+            rmp_serde::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
         event.previous = chain;
         chain = event.chain_hash();
         events.push(event);
         rest = after;
     }
-    if chain == head { Ok(events) } else { Err(damaged("the chain of its events is broken".to_owned())) }
+    if chain == head {
+        Ok(events)
+    } else {
+        Err(damaged("the chain of its events is broken".to_owned()))
+    }
 }
 
 /// The events of block `number` of `segment`.
-async fn block(reader: &mut SegmentReader, segment: &SegmentSummary, index: &EventsIndex, number: usize) -> Result<Vec<Event>> {
+async fn block(
+    reader: &mut SegmentReader,
+    segment: &SegmentSummary,
+    index: &EventsIndex,
+    number: usize,
+) -> Result<Vec<Event>> {
     let digest = segment.digest;
-    let damaged = || SegmentError::Damaged { segment: digest, cause: "its index names a block that it has not".to_owned() };
-    let EventBlock { place, previous, .. } = index.blocks.get(number).cloned().ok_or_else(damaged)?;
+    let damaged = || SegmentError::Damaged {
+        segment: digest,
+        cause: "its index names a block that it has not".to_owned(),
+    };
+    let EventBlock { place, previous, .. } =
+        index.blocks.get(number).cloned().ok_or_else(damaged)?;
     let head = index.blocks.get(number + 1).map_or(index.head, |next| next.previous);
     reader.block(segment, place, move |raw| decode(digest, &raw, previous, head)).await
 }
@@ -236,7 +271,8 @@ pub struct EventsRead {
     pub up_to: EventSeq,
 }
 
-/// The segments below `roots` that may have `wanted` events after `after`, oldest first, and the last one, which says where the archive ends.
+/// The segments below `roots` that may have `wanted` events after `after`, oldest first, and the
+/// last one, which says where the archive ends.
 async fn after(
     reader: &mut SegmentReader,
     roots: Vec<SegmentSummary>,
@@ -245,15 +281,19 @@ async fn after(
 ) -> Result<Vec<SegmentSummary>> {
     let end = roots.iter().filter_map(|segment| segment.numbers.max()).max();
     let may_follow = move |segment: &SegmentSummary| {
-        let is_about_others = matches!(wanted, Wanted::About(subject) if !segment.may_be_about(subject));
-        segment.numbers.max() >= Some(after.index) && (!is_about_others || segment.numbers.max() == end)
+        let is_about_others =
+            matches!(wanted, Wanted::About(subject) if !segment.may_be_about(subject));
+        segment.numbers.max() >= Some(after.index)
+            && (!is_about_others || segment.numbers.max() == end)
     };
     let mut segments = list::holding(reader, roots, may_follow).await?;
     segments.reverse();
     Ok(segments)
 }
 
-/// The oldest sealed events after `cursor` that are `wanted`, at most `limit`. `roots`: the segments of events that state names. Returns less where the limits of `reader` are reached, at least one block of events.
+/// The oldest sealed events after `cursor` that are `wanted`, at most `limit`. `roots`: the
+/// segments of events that state names. Returns less where the limits of `reader` are reached, at
+/// least one block of events.
 ///
 /// # Errors
 /// When a segment cannot be read, or the limits do not suffice for one.
@@ -284,7 +324,8 @@ async fn read_segment(
     read: &mut EventsRead,
 ) -> Result<ControlFlow<()>> {
     let index: EventsIndex = reader.index(segment, Ok).await?;
-    let Some(last) = index.blocks.last().map(|block| block.last).filter(|last| *last > read.up_to) else {
+    let Some(last) = index.blocks.last().map(|block| block.last).filter(|last| *last > read.up_to)
+    else {
         return Ok(ControlFlow::Continue(()));
     };
     for number in blocks_of(&index, wanted) {
@@ -321,8 +362,9 @@ fn blocks_of(index: &EventsIndex, wanted: Wanted<'_>) -> Vec<usize> {
     blocks.into_iter().flatten().map(|number| *number as usize).collect()
 }
 
-/// Whole blocks of sealed events before `before`, newest first, until they hold `limit` events. Reads only segments that overlap `window`.
-/// Returns fewer where the limits of `reader` are reached, and none only at the beginning of the archive.
+/// Whole blocks of sealed events before `before`, newest first, until they hold `limit` events.
+/// Reads only segments that overlap `window`. Returns fewer where the limits of `reader` are
+/// reached, and none only at the beginning of the archive.
 ///
 /// # Errors
 /// When a segment cannot be read, or the limits do not suffice for one block.
@@ -333,15 +375,23 @@ pub async fn events_before(
     (from, to): (Timestamp, Timestamp),
     (wanted, limit): (Wanted<'_>, usize),
 ) -> Result<Vec<Event>> {
-    let may_hold = |segment: &SegmentSummary| segment.may_overlap(from, to) && segment.numbers.min() <= Some(before.index);
+    let may_hold = |segment: &SegmentSummary| {
+        segment.may_overlap(from, to) && segment.numbers.min() <= Some(before.index)
+    };
     let mut events = Vec::new();
     let read = async {
         for segment in list::holding(reader, roots, may_hold).await? {
             let index: EventsIndex = reader.index(&segment, Ok).await?;
-            let is_earlier = |number: &usize| index.blocks.get(*number).is_none_or(|block| block.first < before);
+            let is_earlier =
+                |number: &usize| index.blocks.get(*number).is_none_or(|block| block.first < before);
             for number in blocks_of(&index, wanted).into_iter().rev().filter(is_earlier) {
-                events
-                    .extend(block(reader, &segment, &index, number).await?.into_iter().rev().filter(|event| event.seq < before));
+                events.extend(
+                    block(reader, &segment, &index, number)
+                        .await?
+                        .into_iter()
+                        .rev()
+                        .filter(|event| event.seq < before),
+                );
                 if events.len() >= limit {
                     return Ok(());
                 }
@@ -363,8 +413,9 @@ pub struct NewestEvents {
     pub is_truncated: bool,
 }
 
-/// The newest sealed events about `subject`, at most `limit`: of those that happened between `from` and `to`. `roots`: the
-/// segments of events that state names. Returns less where the limits of `reader` are reached: the newest that were found until then.
+/// The newest sealed events about `subject`, at most `limit`: of those that happened between `from`
+/// and `to`. `roots`: the segments of events that state names. Returns less where the limits of
+/// `reader` are reached: the newest that were found until then.
 ///
 /// # Errors
 /// When a segment cannot be read.
@@ -376,11 +427,12 @@ pub async fn newest_about(
     limit: usize,
 ) -> Result<NewestEvents> {
     let mut events = Vec::new();
-    let is_truncated = match read_newest(reader, roots, subject, window, limit + 1, &mut events).await {
-        Ok(()) => events.len() > limit,
-        Err(SegmentError::OverLimit { .. }) => true,
-        Err(error) => return Err(error),
-    };
+    let is_truncated =
+        match read_newest(reader, roots, subject, window, limit + 1, &mut events).await {
+            Ok(()) => events.len() > limit,
+            Err(SegmentError::OverLimit { .. }) => true,
+            Err(error) => return Err(error),
+        };
     events.truncate(limit);
     events.reverse();
     Ok(NewestEvents { events, is_truncated })
@@ -394,7 +446,8 @@ async fn read_newest(
     limit: usize,
     newest_first: &mut Vec<Event>,
 ) -> Result<()> {
-    let may_hold = |segment: &SegmentSummary| segment.may_overlap(from, to) && segment.may_be_about(subject);
+    let may_hold =
+        |segment: &SegmentSummary| segment.may_overlap(from, to) && segment.may_be_about(subject);
     for segment in list::holding(reader, roots, may_hold).await? {
         let index: EventsIndex = reader.index(&segment, Ok).await?;
         for number in blocks_of(&index, Wanted::About(subject)).into_iter().rev() {

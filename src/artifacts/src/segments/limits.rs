@@ -1,5 +1,5 @@
-//! Reading parts of segments from the content store within limits: so many bytes, for so long. Decoding happens on threads that may block.
-//! Knows nothing of what the parts hold.
+//! Reading parts of segments from the content store within limits: so many bytes, for so long.
+//! Decoding happens on threads that may block. Knows nothing of what the parts hold.
 
 use std::{
     ops::Range,
@@ -64,7 +64,10 @@ impl SegmentReader {
         if self.read_bytes <= self.limits.bytes && took <= self.limits.time {
             return Ok(());
         }
-        Err(SegmentError::OverLimit { bytes: self.read_bytes, took: Millis(took.as_millis() as u64) })
+        Err(SegmentError::OverLimit {
+            bytes: self.read_bytes,
+            took: Millis(took.as_millis() as u64),
+        })
     }
 
     async fn range(&mut self, digest: Digest, range: Range<u64>) -> Result<Vec<u8>> {
@@ -82,7 +85,10 @@ impl SegmentReader {
         };
         match tokio::time::timeout(left, read).await {
             Ok(read) => read,
-            Err(_) => Err(SegmentError::OverLimit { bytes: self.read_bytes, took: Millis(self.limits.time.as_millis() as u64) }),
+            Err(_) => Err(SegmentError::OverLimit {
+                bytes: self.read_bytes,
+                took: Millis(self.limits.time.as_millis() as u64),
+            }),
         }
     }
 
@@ -126,13 +132,18 @@ impl SegmentReader {
         let digest = segment.digest;
         let end = place.offset.saturating_add(place.bytes.into());
         if end > segment.bytes {
-            return Err(SegmentError::Damaged { segment: digest, cause: "a part lies beyond its end".to_owned() });
+            return Err(SegmentError::Damaged {
+                segment: digest,
+                cause: "a part lies beyond its end".to_owned(),
+            });
         }
         let compressed = self.range(digest, place.offset..end).await?;
         blocking(move || read(container::read_block(digest, &place, &compressed)?)).await
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     tokio::task::spawn_blocking(work).await.unwrap_or(Err(SegmentError::Ending))
 }

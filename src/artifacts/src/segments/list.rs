@@ -1,5 +1,5 @@
-//! Segments that list other segments of their kind, and the way from those that state names to those that hold something. Knows nothing
-//! of what these hold.
+//! Segments that list other segments of their kind, and the way from those that state names to
+//! those that hold something. Knows nothing of what these hold.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +28,8 @@ pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
     let kind = segments.first().ok_or_else(none)?.kind;
     let mut numbers = NumberRanges::default();
     segments.iter().for_each(|segment| numbers.add_all(&segment.numbers));
-    let subjects = segments.iter().map(|segment| segment.subjects.as_ref()).collect::<Option<Vec<_>>>();
+    let subjects =
+        segments.iter().map(|segment| segment.subjects.as_ref()).collect::<Option<Vec<_>>>();
     let subjects = subjects.map(|all| {
         let mut subjects = SubjectRanges::default();
         all.into_iter().for_each(|of_one| subjects.add_all(of_one));
@@ -39,7 +40,17 @@ pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
     let last_at = segments.iter().map(|segment| segment.last_at).max().ok_or_else(none)?;
     let bytes = Writer::new().finish(&ListIndex { kind, segments })?;
     let (digest, size) = (Digest::of(&bytes), bytes.len() as u64);
-    let summary = SegmentSummary { kind, is_index: true, digest, bytes: size, count, numbers, subjects, first_at, last_at };
+    let summary = SegmentSummary {
+        kind,
+        is_index: true,
+        digest,
+        bytes: size,
+        count,
+        numbers,
+        subjects,
+        first_at,
+        last_at,
+    };
     Ok(Sealed { summary, bytes })
 }
 
@@ -47,19 +58,26 @@ pub fn write(segments: Vec<SegmentSummary>) -> Result<Sealed> {
 ///
 /// # Errors
 /// When it cannot be read.
-pub async fn read(reader: &mut SegmentReader, segment: &SegmentSummary) -> Result<Vec<SegmentSummary>> {
+pub async fn read(
+    reader: &mut SegmentReader,
+    segment: &SegmentSummary,
+) -> Result<Vec<SegmentSummary>> {
     let (digest, kind) = (segment.digest, segment.kind);
     let check = move |index: ListIndex| {
         if index.kind == kind && index.segments.iter().all(|listed| listed.kind == kind) {
             return Ok(index.segments);
         }
-        Err(SegmentError::Damaged { segment: digest, cause: format!("it does not list segments of {kind}") })
+        Err(SegmentError::Damaged {
+            segment: digest,
+            cause: format!("it does not list segments of {kind}"),
+        })
     };
     reader.index(segment, check).await
 }
 
-/// The segments below `roots` that hold something and that `is_wanted`, those with the latest content first, where `roots` are. A list is
-/// read only where it `is_wanted` itself: its summary is about all that it lists.
+/// The segments below `roots` that hold something and that `is_wanted`, those with the latest
+/// content first, where `roots` are. A list is read only where it `is_wanted` itself: its summary
+/// is about all that it lists.
 ///
 /// # Errors
 /// When a list cannot be read.
@@ -76,7 +94,11 @@ pub async fn holding(
         }
         let mut expanded = Vec::with_capacity(found.len());
         for segment in found {
-            if segment.is_index { expanded.extend(read(reader, &segment).await?) } else { expanded.push(segment) }
+            if segment.is_index {
+                expanded.extend(read(reader, &segment).await?)
+            } else {
+                expanded.push(segment)
+            }
         }
         found = expanded;
     }
@@ -84,13 +106,15 @@ pub async fn holding(
     Err(SegmentError::Damaged { segment, cause: "lists of segments nest too deep".to_owned() })
 }
 
-/// Every segment below `roots`, lists among them, `roots` left out: what has to be kept for the sake of state naming `roots`.
+/// Every segment below `roots`, lists among them, `roots` left out: what has to be kept for the
+/// sake of state naming `roots`.
 ///
 /// # Errors
 /// When a list cannot be read: then not all are known.
 pub async fn below(reader: &mut SegmentReader, roots: Vec<SegmentSummary>) -> Result<Vec<Digest>> {
     let mut all = Vec::new();
-    let mut lists: Vec<SegmentSummary> = roots.into_iter().filter(|segment| segment.is_index).collect();
+    let mut lists: Vec<SegmentSummary> =
+        roots.into_iter().filter(|segment| segment.is_index).collect();
     while let Some(list) = lists.pop() {
         for segment in read(reader, &list).await? {
             all.push(segment.digest);

@@ -1,8 +1,11 @@
-//! Segments of the archive: events and records that left state, as objects of the content store that are read by parts.
+//! Segments of the archive: events and records that left state, as objects of the content store
+//! that are read by parts.
 //!
-//! A segment is written once, whole, from memory; what it holds decides its bytes, so sealing the same again gives the same object. It says
-//! by itself whether it is complete and unchanged. Three kinds share one container ([`container`]): events ([`events`]), records by pipeline
-//! and number ([`records`]), and lists of other segments ([`list`]). Knows nothing of state or of when segments are written.
+//! A segment is written once, whole, from memory; what it holds decides its bytes, so sealing the
+//! same again gives the same object. It says by itself whether it is complete and unchanged. Three
+//! kinds share one container ([`container`]): events ([`events`]), records by pipeline and number
+//! ([`records`]), and lists of other segments ([`list`]). Knows nothing of state or of when
+//! segments are written.
 
 mod container;
 pub mod events;
@@ -34,16 +37,22 @@ pub enum SegmentError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// It is not what a writer wrote.
-    #[error("segment {segment} of the archive is damaged: {cause}; restore the object from another copy of the content store")]
+    #[error(
+        "segment {segment} of the archive is damaged: {cause}; restore the object from another copy of the content store"
+    )]
     Damaged { segment: Digest, cause: String },
     /// A newer program wrote it.
-    #[error("segment {segment} of the archive has format {format}, this program reads {FORMAT}; upgrade it")]
+    #[error(
+        "segment {segment} of the archive has format {format}, this program reads {FORMAT}; upgrade it"
+    )]
     UnknownFormat { segment: Digest, format: u8 },
     /// What was to be sealed does not fit a segment.
     #[error("failed to write a segment of the archive: {0}")]
     Unwritable(String),
     /// The read would take more of the archive, or longer, than one request may.
-    #[error("the archive was read for {bytes} bytes and {took}, which is all that one request may; ask for less of it")]
+    #[error(
+        "the archive was read for {bytes} bytes and {took}, which is all that one request may; ask for less of it"
+    )]
     OverLimit { bytes: u64, took: Millis },
     /// The process is ending.
     #[error("failed to read the archive: the server is stopping; ask another one, or again")]

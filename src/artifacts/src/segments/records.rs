@@ -1,5 +1,6 @@
-//! Segments of records: builds, rollouts or releases, by pipeline and number, with an index by number where numbers are unique. Knows
-//! nothing of what a record is beside the name of its pipeline, its number and its time.
+//! Segments of records: builds, rollouts or releases, by pipeline and number, with an index by
+//! number where numbers are unique. Knows nothing of what a record is beside the name of its
+//! pipeline, its number and its time.
 //!
 //! The records of a pipeline lie together, so that its history is read in few blocks.
 
@@ -41,8 +42,14 @@ impl ArchivedRecord {
     ///
     /// # Errors
     /// When it holds something that MessagePack cannot.
-    pub fn new(pipeline: PipelineName, number: u64, created_at: Timestamp, record: &impl Serialize) -> Result<Self> {
-        let value = rmp_serde::to_vec_named(record).map_err(|error| SegmentError::Unwritable(error.to_string()))?;
+    pub fn new(
+        pipeline: PipelineName,
+        number: u64,
+        created_at: Timestamp,
+        record: &impl Serialize,
+    ) -> Result<Self> {
+        let value = rmp_serde::to_vec_named(record)
+            .map_err(|error| SegmentError::Unwritable(error.to_string()))?;
         Ok(Self { pipeline, number, created_at, value })
     }
 
@@ -81,7 +88,8 @@ struct RecordsIndex {
     blocks: Vec<RecordBlock>,
     /// The pipelines with records here, in order, with their least and greatest number.
     pipelines: Vec<(PipelineName, u64, u64)>,
-    /// Where each number is, in blocks of their own; none for releases, whose numbers each pipeline has for itself.
+    /// Where each number is, in blocks of their own; none for releases, whose numbers each pipeline
+    /// has for itself.
     numbers: Vec<NumberBlock>,
 }
 
@@ -126,13 +134,16 @@ impl RecordsWriter {
         match self.pipelines.last_mut() {
             Some((last, _, newest)) if last == pipeline && *newest < number => *newest = number,
             Some((last, ..)) if last.as_str() >= pipeline.as_str() => {
-                return Err(SegmentError::Unwritable(format!("record {number} of {pipeline} does not follow the one before it")));
+                return Err(SegmentError::Unwritable(format!(
+                    "record {number} of {pipeline} does not follow the one before it"
+                )));
             }
             _ => self.pipelines.push((pipeline.clone(), number, number)),
         }
         self.block_first.get_or_insert_with(|| (pipeline.clone(), number));
         let head = (pipeline, number, record.created_at);
-        let head = rmp_serde::to_vec(&head).map_err(|error| SegmentError::Unwritable(error.to_string()))?;
+        let head = rmp_serde::to_vec(&head)
+            .map_err(|error| SegmentError::Unwritable(error.to_string()))?;
         for part in [&head, &record.value] {
             self.block.extend_from_slice(&(part.len() as u32).to_be_bytes());
             self.block.extend_from_slice(part);
@@ -143,7 +154,8 @@ impl RecordsWriter {
         self.ranges.add(number, number);
         self.count += 1;
         let at = record.created_at;
-        self.times = Some(self.times.map_or((at, at), |(first, last)| (first.min(at), last.max(at))));
+        self.times =
+            Some(self.times.map_or((at, at), |(first, last)| (first.min(at), last.max(at))));
         if self.block.len() >= BLOCK_BYTES { self.end_block() } else { Ok(()) }
     }
 
@@ -162,11 +174,14 @@ impl RecordsWriter {
     /// When it holds no record.
     pub fn finish(mut self) -> Result<Sealed> {
         self.end_block()?;
-        let (first_at, last_at) = self.times.ok_or_else(|| SegmentError::Unwritable("there is no record to seal".to_owned()))?;
+        let (first_at, last_at) = self
+            .times
+            .ok_or_else(|| SegmentError::Unwritable("there is no record to seal".to_owned()))?;
         let mut numbers = Vec::new();
         let all: Vec<(u64, u32)> = self.numbers.into_iter().collect();
         for chunk in all.chunks(NUMBERS_A_BLOCK) {
-            let raw = rmp_serde::to_vec(chunk).map_err(|error| SegmentError::Unwritable(error.to_string()))?;
+            let raw = rmp_serde::to_vec(chunk)
+                .map_err(|error| SegmentError::Unwritable(error.to_string()))?;
             numbers.push(NumberBlock { place: self.output.block(&raw)?, first: chunk[0].0 });
         }
         let (kind, blocks, pipelines) = (self.kind, self.blocks, self.pipelines);
@@ -204,14 +219,18 @@ fn decode(segment: Digest, raw: &[u8]) -> Result<Vec<ArchivedRecord>> {
     let mut rest = raw;
     let next = |rest: &mut &[u8]| -> Result<Vec<u8>> {
         let (length, after) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
-        let (part, after) = after.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(cut)?;
+        let (part, after) =
+            after.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(cut)?;
         *rest = after;
         Ok(part.to_vec())
     };
     while !rest.is_empty() {
         let head = next(&mut rest)?;
-        let (pipeline, number, created_at) = rmp_serde::from_slice(&head)
-            .map_err(|error| SegmentError::Damaged { segment, cause: format!("a record's head is unreadable: {error}") })?;
+        let (pipeline, number, created_at) =
+            rmp_serde::from_slice(&head).map_err(|error| SegmentError::Damaged {
+                segment,
+                cause: format!("a record's head is unreadable: {error}"),
+            })?;
         records.push(ArchivedRecord { pipeline, number, created_at, value: next(&mut rest)? });
     }
     Ok(records)
@@ -233,23 +252,36 @@ impl<'s> Opened<'s> {
         Ok(Self { segment, index })
     }
 
-    async fn block(&self, reader: &mut SegmentReader, number: usize) -> Result<Vec<ArchivedRecord>> {
+    async fn block(
+        &self,
+        reader: &mut SegmentReader,
+        number: usize,
+    ) -> Result<Vec<ArchivedRecord>> {
         let digest = self.segment.digest;
-        let missing = || SegmentError::Damaged { segment: digest, cause: "its index names a block that it has not".to_owned() };
+        let missing = || SegmentError::Damaged {
+            segment: digest,
+            cause: "its index names a block that it has not".to_owned(),
+        };
         let place = self.index.blocks.get(number).ok_or_else(missing)?.place;
         reader.block(self.segment, place, move |raw| decode(digest, &raw)).await
     }
 
     /// The last block whose first key is not after `key`.
     fn block_of(&self, key: (&str, u64)) -> Option<usize> {
-        let after = self.index.blocks.partition_point(|block| (block.first.0.as_str(), block.first.1) <= key);
+        let after = self
+            .index
+            .blocks
+            .partition_point(|block| (block.first.0.as_str(), block.first.1) <= key);
         after.checked_sub(1)
     }
 
     async fn numbers(&self, reader: &mut SegmentReader, number: usize) -> Result<Vec<(u64, u32)>> {
         let digest = self.segment.digest;
         let read = move |raw: Vec<u8>| {
-            let damaged = |error: rmp_serde::decode::Error| SegmentError::Damaged { segment: digest, cause: error.to_string() };
+            let damaged = |error: rmp_serde::decode::Error| SegmentError::Damaged {
+                segment: digest,
+                cause: error.to_string(),
+            };
             rmp_serde::from_slice(&raw).map_err(damaged)
         };
         reader.block(self.segment, self.index.numbers[number].place, read).await
@@ -263,15 +295,21 @@ impl<'s> Opened<'s> {
     ) -> Result<Option<ArchivedRecord>> {
         let block = match pipeline {
             Some(pipeline) => {
-                let holds =
-                    |(name, first, last): &(PipelineName, u64, u64)| name == pipeline && (*first..=*last).contains(&number);
+                let holds = |(name, first, last): &(PipelineName, u64, u64)| {
+                    name == pipeline && (*first..=*last).contains(&number)
+                };
                 if !self.index.pipelines.iter().any(holds) {
                     return Ok(None);
                 }
                 self.block_of((pipeline.as_str(), number))
             }
             None => {
-                let Some(place) = self.index.numbers.partition_point(|block| block.first <= number).checked_sub(1) else {
+                let Some(place) = self
+                    .index
+                    .numbers
+                    .partition_point(|block| block.first <= number)
+                    .checked_sub(1)
+                else {
                     return Ok(None);
                 };
                 let numbers = self.numbers(reader, place).await?;
@@ -281,10 +319,13 @@ impl<'s> Opened<'s> {
         };
         let Some(block) = block else { return Ok(None) };
         let records = self.block(reader, block).await?;
-        Ok(records.into_iter().find(|record| record.number == number && pipeline.is_none_or(|name| record.pipeline == *name)))
+        Ok(records.into_iter().find(|record| {
+            record.number == number && pipeline.is_none_or(|name| record.pipeline == *name)
+        }))
     }
 
-    /// The records before `before` by pipeline and number, the last first, at most `limit`; only those of `pipeline`, where it is given.
+    /// The records before `before` by pipeline and number, the last first, at most `limit`; only
+    /// those of `pipeline`, where it is given.
     async fn before_key(
         &self,
         reader: &mut SegmentReader,
@@ -293,7 +334,9 @@ impl<'s> Opened<'s> {
         limit: usize,
     ) -> Result<Vec<ArchivedRecord>> {
         let mut found = Vec::new();
-        if pipeline.is_some_and(|pipeline| self.index.pipelines.iter().all(|(name, ..)| name != pipeline)) {
+        if pipeline
+            .is_some_and(|pipeline| self.index.pipelines.iter().all(|(name, ..)| name != pipeline))
+        {
             return Ok(found);
         }
         let start = match (before, pipeline) {
@@ -301,13 +344,17 @@ impl<'s> Opened<'s> {
             (None, Some(pipeline)) => self.block_of((pipeline.as_str(), u64::MAX)),
             (None, None) => self.index.blocks.len().checked_sub(1),
         };
-        for block in (0..=start.unwrap_or_default()).rev().take(if start.is_some() { usize::MAX } else { 0 }) {
+        for block in
+            (0..=start.unwrap_or_default()).rev().take(if start.is_some() { usize::MAX } else { 0 })
+        {
             for record in self.block(reader, block).await?.into_iter().rev() {
                 if before.is_some_and(|before| record.key() >= before) {
                     continue;
                 }
                 match pipeline {
-                    Some(pipeline) if record.pipeline.as_str() < pipeline.as_str() => return Ok(found),
+                    Some(pipeline) if record.pipeline.as_str() < pipeline.as_str() => {
+                        return Ok(found);
+                    }
                     Some(pipeline) if record.pipeline != *pipeline => continue,
                     _ => found.push(record),
                 }
@@ -320,7 +367,12 @@ impl<'s> Opened<'s> {
     }
 
     /// The records with numbers below `before`, the greatest first, at most `limit`.
-    async fn before_number(&self, reader: &mut SegmentReader, before: u64, limit: usize) -> Result<Vec<ArchivedRecord>> {
+    async fn before_number(
+        &self,
+        reader: &mut SegmentReader,
+        before: u64,
+        limit: usize,
+    ) -> Result<Vec<ArchivedRecord>> {
         let mut places: Vec<(u64, u32)> = Vec::new();
         let end = self.index.numbers.partition_point(|block| block.first < before);
         for block in (0..end).rev() {
@@ -343,8 +395,9 @@ impl<'s> Opened<'s> {
     }
 }
 
-/// The record with `number` below `roots` as it was latest. `roots`: the segments of its kind that state names, those with the latest
-/// content first. `pipeline`: needed for releases; without it the index by number is used.
+/// The record with `number` below `roots` as it was latest. `roots`: the segments of its kind that
+/// state names, those with the latest content first. `pipeline`: needed for releases; without it
+/// the index by number is used.
 ///
 /// # Errors
 /// When a segment cannot be read, or the limits of `reader` are reached.
@@ -354,7 +407,9 @@ pub async fn find<R: DeserializeOwned>(
     pipeline: Option<&PipelineName>,
     number: u64,
 ) -> Result<Option<R>> {
-    for segment in list::holding(reader, roots, |segment| segment.numbers.may_contain(number)).await? {
+    for segment in
+        list::holding(reader, roots, |segment| segment.numbers.may_contain(number)).await?
+    {
         let opened = Opened::new(reader, &segment).await?;
         if let Some(record) = opened.find(reader, pipeline, number).await? {
             return record.decode(segment.digest).map(Some);
@@ -376,7 +431,8 @@ pub enum Order {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordsRead<R> {
     pub records: Vec<R>,
-    /// The pipeline and number of the last record that was looked at; `None` at the end of the archive.
+    /// The pipeline and number of the last record that was looked at; `None` at the end of the
+    /// archive.
     pub more_after: Option<(PipelineName, u64)>,
 }
 
@@ -394,8 +450,12 @@ pub async fn page<R: DeserializeOwned>(
         Order::Number { before, .. } => *before,
         Order::PipelineAndNumber { .. } => u64::MAX,
     };
-    let segments = list::holding(reader, roots, |segment| segment.numbers.min().is_some_and(|first| first < below)).await?;
-    // With the place among those with the latest content: of two records with one number, the later one counts.
+    let segments = list::holding(reader, roots, |segment| {
+        segment.numbers.min().is_some_and(|first| first < below)
+    })
+    .await?;
+    // With the place among those with the latest content: of two records with one number, the later
+    // one counts.
     let mut segments: Vec<(usize, SegmentSummary)> = segments.into_iter().enumerate().collect();
     let in_order = matches!(order, Order::Number { .. });
     if in_order {
@@ -413,9 +473,18 @@ pub async fn page<R: DeserializeOwned>(
         // One more than asked for, so that it shows whether more follow.
         let records = match order {
             Order::Number { pipeline: Some(pipeline), before } => {
-                opened.before_key(reader, Some(pipeline), Some((pipeline.as_str(), *before)), limit + 1).await?
+                opened
+                    .before_key(
+                        reader,
+                        Some(pipeline),
+                        Some((pipeline.as_str(), *before)),
+                        limit + 1,
+                    )
+                    .await?
             }
-            Order::Number { pipeline: None, before } => opened.before_number(reader, *before, limit + 1).await?,
+            Order::Number { pipeline: None, before } => {
+                opened.before_number(reader, *before, limit + 1).await?
+            }
             Order::PipelineAndNumber { before } => {
                 let before = before.as_ref().map(|(pipeline, number)| (pipeline.as_str(), *number));
                 opened.before_key(reader, None, before, limit + 1).await?
@@ -438,7 +507,8 @@ pub async fn page<R: DeserializeOwned>(
     let kept: Vec<Found> = found.into_values().take(limit).collect();
     let last = kept.last().filter(|_| has_more).map(|found| &found.record);
     let more_after = last.map(|record| (record.pipeline.clone(), record.number));
-    let records = kept.into_iter().map(|found| found.record.decode(found.segment)).collect::<Result<_>>()?;
+    let records =
+        kept.into_iter().map(|found| found.record.decode(found.segment)).collect::<Result<_>>()?;
     Ok(RecordsRead { records, more_after })
 }
 
@@ -451,12 +521,17 @@ struct Found {
     record: ArchivedRecord,
 }
 
-/// Writes all records of `segments` as one; of a record that several hold, the one of the first. `segments`: of one kind, those with the
-/// latest content first, small enough together to be in memory.
+/// Writes all records of `segments` as one; of a record that several hold, the one of the first.
+/// `segments`: of one kind, those with the latest content first, small enough together to be in
+/// memory.
 ///
 /// # Errors
 /// When one cannot be read.
-pub async fn merge(reader: &mut SegmentReader, kind: ArchiveKind, segments: &[SegmentSummary]) -> Result<Sealed> {
+pub async fn merge(
+    reader: &mut SegmentReader,
+    kind: ArchiveKind,
+    segments: &[SegmentSummary],
+) -> Result<Sealed> {
     let mut records: BTreeMap<(PipelineName, u64), ArchivedRecord> = BTreeMap::new();
     for segment in segments {
         let opened = Opened::new(reader, segment).await?;

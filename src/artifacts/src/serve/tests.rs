@@ -24,8 +24,13 @@ impl Fixture {
         Self { _dir: dir, store, content, digest }
     }
 
-    async fn ask(&self, method: Method, headers: &[(HeaderName, &str)]) -> (StatusCode, HeaderMap, Bytes) {
-        let headers = headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap())).collect();
+    async fn ask(
+        &self,
+        method: Method,
+        headers: &[(HeaderName, &str)],
+    ) -> (StatusCode, HeaderMap, Bytes) {
+        let headers =
+            headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap())).collect();
         let response = serve_content(&self.store, self.digest, &headers, &method).await;
         let (head, body) = response.into_parts();
         (head.status, head.headers, body.collect().await.unwrap().to_bytes())
@@ -63,7 +68,10 @@ async fn one_range_is_served() {
         let (status, headers, body) = fixture.ask(Method::GET, &[(header::RANGE, asked)]).await;
         assert_eq!(status, StatusCode::PARTIAL_CONTENT, "{asked}");
         assert_eq!(body, fixture.content[range.clone()], "{asked}");
-        assert_eq!(headers[header::CONTENT_RANGE], format!("bytes {}-{}/1000", range.start, range.end - 1));
+        assert_eq!(
+            headers[header::CONTENT_RANGE],
+            format!("bytes {}-{}/1000", range.start, range.end - 1)
+        );
         assert_eq!(headers[header::CONTENT_LENGTH], body.len().to_string());
     }
     for asked in ["bytes=1000-", "bytes=1000-2000", "bytes=-0"] {
@@ -71,9 +79,16 @@ async fn one_range_is_served() {
         assert_eq!(status, StatusCode::RANGE_NOT_SATISFIABLE, "{asked}");
         assert_eq!(headers[header::CONTENT_RANGE], "bytes */1000");
     }
-    for asked in
-        ["bytes=0-1,5-6", "bytes=5-1", "bytes=", "bytes=-", "items=0-1", "bytes=+1-2", "0-1", "bytes=99999999999999999999-"]
-    {
+    for asked in [
+        "bytes=0-1,5-6",
+        "bytes=5-1",
+        "bytes=",
+        "bytes=-",
+        "items=0-1",
+        "bytes=+1-2",
+        "0-1",
+        "bytes=99999999999999999999-",
+    ] {
         let (status, _, body) = fixture.ask(Method::GET, &[(header::RANGE, asked)]).await;
         assert_eq!((status, body.len()), (StatusCode::OK, 1000), "{asked}");
     }
@@ -84,7 +99,8 @@ async fn conditional_request_is_answered_by_digest() {
     let fixture = Fixture::new(100).await;
     let etag = format!("\"{}\"", fixture.digest);
     for tags in [etag.clone(), format!("\"other\", W/{etag}"), "*".to_owned()] {
-        let (status, headers, body) = fixture.ask(Method::GET, &[(header::IF_NONE_MATCH, &tags)]).await;
+        let (status, headers, body) =
+            fixture.ask(Method::GET, &[(header::IF_NONE_MATCH, &tags)]).await;
         assert_eq!((status, body.len()), (StatusCode::NOT_MODIFIED, 0), "{tags}");
         assert_eq!(headers[header::ETAG], etag);
     }
@@ -101,7 +117,10 @@ async fn conditional_request_is_answered_by_digest() {
 async fn refused_request_gets_problem_details() {
     let mut fixture = Fixture::new(10).await;
     let (status, headers, _) = fixture.ask(Method::PUT, &[]).await;
-    assert_eq!((status, headers[header::ALLOW].to_str().unwrap()), (StatusCode::METHOD_NOT_ALLOWED, "GET, HEAD"));
+    assert_eq!(
+        (status, headers[header::ALLOW].to_str().unwrap()),
+        (StatusCode::METHOD_NOT_ALLOWED, "GET, HEAD")
+    );
     fixture.digest = Digest::of(b"absent");
     let (status, headers, body) = fixture.ask(Method::GET, &[]).await;
     assert_eq!(status, StatusCode::NOT_FOUND);

@@ -1,5 +1,5 @@
-//! Requests to an S3 bucket, by key. Large objects are written in parts, and a write that failed continues with the next part. Knows nothing
-//! of leases.
+//! Requests to an S3 bucket, by key. Large objects are written in parts, and a write that failed
+//! continues with the next part. Knows nothing of leases.
 
 use std::{
     collections::HashMap,
@@ -69,7 +69,13 @@ pub(super) struct Bucket {
 impl Bucket {
     pub fn new(settings: &S3Settings) -> Result<Self, S3SettingsError> {
         let (client, name, root) = (settings.client()?, settings.bucket.clone(), settings.root());
-        Ok(Self { client, name, root, buffered: Semaphore::new(BUFFERED_BYTES_MAX), unfinished: Mutex::default() })
+        Ok(Self {
+            client,
+            name,
+            root,
+            buffered: Semaphore::new(BUFFERED_BYTES_MAX),
+            unfinished: Mutex::default(),
+        })
     }
 
     fn key(&self, folder: &str, digest: Digest) -> String {
@@ -85,8 +91,12 @@ impl Bucket {
     }
 
     fn failed<E: std::error::Error + 'static>(&self, error: SdkError<E>) -> StoreError {
-        let status = status_of(&error).map(|status| format!(" (status {status})")).unwrap_or_default();
-        StoreError::unavailable("use S3", format!("bucket {}{status}: {}", self.name, chain(&error)))
+        let status =
+            status_of(&error).map(|status| format!(" (status {status})")).unwrap_or_default();
+        StoreError::unavailable(
+            "use S3",
+            format!("bucket {}{status}: {}", self.name, chain(&error)),
+        )
     }
 
     fn lacks(&self, what: &str) -> StoreError {
@@ -95,11 +105,22 @@ impl Bucket {
 
     fn head_of(&self, size: Option<i64>, time: Option<DateTime>) -> Result<Head> {
         let (size, time) = size.zip(time).ok_or_else(|| self.lacks("a size or a time"))?;
-        Ok(Head { size: size.unsigned_abs(), written_at: Duration::from_secs(time.secs().unsigned_abs()) })
+        Ok(Head {
+            size: size.unsigned_abs(),
+            written_at: Duration::from_secs(time.secs().unsigned_abs()),
+        })
     }
 
     pub async fn head(&self, folder: &str, digest: Digest) -> Result<Option<Head>> {
-        match self.client.head_object().bucket(&self.name).key(self.key(folder, digest)).send().boxed().await {
+        match self
+            .client
+            .head_object()
+            .bucket(&self.name)
+            .key(self.key(folder, digest))
+            .send()
+            .boxed()
+            .await
+        {
             Ok(head) => self.head_of(head.content_length, head.last_modified).map(Some),
             Err(error) if status_of(&error) == Some(404) => Ok(None),
             Err(error) => Err(self.failed(error)),
@@ -116,10 +137,15 @@ impl Bucket {
         request.send().boxed().await.map(drop).map_err(|error| self.failed(error))
     }
 
-    /// The time by the bucket's clock. Leases are compared with it, so that the servers' clocks do not matter.
+    /// The time by the bucket's clock. Leases are compared with it, so that the servers' clocks do
+    /// not matter.
     pub async fn now(&self) -> Result<Duration> {
         self.touch("clock", Digest::default()).await?;
-        Ok(self.head("clock", Digest::default()).await?.ok_or_else(|| self.lacks("the key that was just written"))?.written_at)
+        Ok(self
+            .head("clock", Digest::default())
+            .await?
+            .ok_or_else(|| self.lacks("the key that was just written"))?
+            .written_at)
     }
 
     pub async fn remove(&self, folder: &str, digest: Digest) -> Result<()> {
@@ -128,15 +154,27 @@ impl Bucket {
     }
 
     /// Up to `limit` keys of a folder, those after `after`.
-    pub async fn list(&self, folder: &str, after: Option<Digest>, limit: usize) -> Result<Vec<(Digest, Head)>> {
+    pub async fn list(
+        &self,
+        folder: &str,
+        after: Option<Digest>,
+        limit: usize,
+    ) -> Result<Vec<(Digest, Head)>> {
         let prefix = format!("{}{folder}/", self.root);
         let (mut after, mut listed) = (after.map(|digest| self.key(folder, digest)), Vec::new());
         while listed.len() < limit {
-            let request = self.client.list_objects_v2().bucket(&self.name).prefix(&prefix).set_start_after(after.clone());
+            let request = self
+                .client
+                .list_objects_v2()
+                .bucket(&self.name)
+                .prefix(&prefix)
+                .set_start_after(after.clone());
             let request = request.max_keys((limit - listed.len()).min(1000) as i32);
             let page = request.send().boxed().await.map_err(|error| self.failed(error))?;
             for object in page.contents() {
-                if let Some(digest) = object.key().and_then(|key| key.strip_prefix(&prefix)?.parse::<Digest>().ok()) {
+                if let Some(digest) =
+                    object.key().and_then(|key| key.strip_prefix(&prefix)?.parse::<Digest>().ok())
+                {
                     listed.push((digest, self.head_of(object.size, object.last_modified)?));
                 }
             }
@@ -150,11 +188,21 @@ impl Bucket {
     }
 
     /// Reads a range that is within the object.
-    pub async fn read(&self, folder: &str, digest: Digest, range: Range<u64>) -> Result<ByteStream> {
+    pub async fn read(
+        &self,
+        folder: &str,
+        digest: Digest,
+        range: Range<u64>,
+    ) -> Result<ByteStream> {
         if range.is_empty() {
             return Ok(stream::empty().boxed());
         }
-        let request = self.client.get_object().bucket(&self.name).key(self.key(folder, digest)).range(header_of(&range));
+        let request = self
+            .client
+            .get_object()
+            .bucket(&self.name)
+            .key(self.key(folder, digest))
+            .range(header_of(&range));
         let object = request.send().boxed().await.map_err(|error| self.failed(error))?;
         if object.content_length.map(i64::unsigned_abs) != Some(range.end - range.start) {
             return Err(self.lacks("the range that was asked for"));
@@ -166,7 +214,8 @@ impl Bucket {
         Ok(chunks.boxed())
     }
 
-    /// Writes an object, which appears whole or not at all. The caller makes one write of a digest at a time.
+    /// Writes an object, which appears whole or not at all. The caller makes one write of a digest
+    /// at a time.
     pub async fn write(&self, folder: &str, stored: Stored, source: Source) -> Result<()> {
         let key = self.key(folder, stored.digest);
         match source {
@@ -176,8 +225,12 @@ impl Bucket {
                 self.put(key, read_part(&disk, stored.digest, 0..stored.size).await?).await
             }
             Source::Folder(from) => {
-                let request =
-                    self.client.copy_object().bucket(&self.name).key(key).copy_source(self.copy_source(from, stored.digest));
+                let request = self
+                    .client
+                    .copy_object()
+                    .bucket(&self.name)
+                    .key(key)
+                    .copy_source(self.copy_source(from, stored.digest));
                 request.send().boxed().await.map(drop).map_err(|error| self.failed(error))
             }
         }
@@ -186,16 +239,19 @@ impl Bucket {
     async fn write_parts(&self, key: &str, stored: Stored, source: &Source) -> Result<()> {
         let Multipart { id, mut parts } = self.begin_or_resume(key).await?;
         let missing = parts.len() as u64..stored.size.div_ceil(PART_BYTES);
-        let mut written =
-            stream::iter(missing).map(|index| self.write_part(key, &id, index, stored, source)).buffered(PARTS_AT_ONCE);
+        let mut written = stream::iter(missing)
+            .map(|index| self.write_part(key, &id, index, stored, source))
+            .buffered(PARTS_AT_ONCE);
         while let Some(part) = written.try_next().await? {
             if let Some(upload) = self.unfinished().get_mut(key) {
                 upload.parts.push(part.clone());
             }
             parts.push(part);
         }
-        let request = self.client.complete_multipart_upload().bucket(&self.name).key(key).upload_id(&id);
-        let request = request.multipart_upload(CompletedMultipartUpload::builder().set_parts(Some(parts)).build());
+        let request =
+            self.client.complete_multipart_upload().bucket(&self.name).key(key).upload_id(&id);
+        let request = request
+            .multipart_upload(CompletedMultipartUpload::builder().set_parts(Some(parts)).build());
         request.send().boxed().await.map_err(|error| self.upload_failed(key, error))?;
         self.unfinished().remove(key);
         Ok(())
@@ -206,8 +262,12 @@ impl Bucket {
         if let Some(upload) = known {
             return Ok(upload);
         }
-        let begun = self.client.create_multipart_upload().bucket(&self.name).key(key).send().boxed().await;
-        let id = begun.map_err(|error| self.failed(error))?.upload_id.ok_or_else(|| self.lacks("the id of an upload"))?;
+        let begun =
+            self.client.create_multipart_upload().bucket(&self.name).key(key).send().boxed().await;
+        let id = begun
+            .map_err(|error| self.failed(error))?
+            .upload_id
+            .ok_or_else(|| self.lacks("the id of an upload"))?;
         let (upload, mut unfinished) = (Multipart { id, parts: Vec::new() }, self.unfinished());
         if unfinished.len() == UNFINISHED_MAX {
             unfinished.clear();
@@ -216,27 +276,61 @@ impl Bucket {
         Ok(upload)
     }
 
-    /// Forgets an upload that the bucket refuses, such as one that has expired, so that the next write begins anew.
-    fn upload_failed<E: std::error::Error + 'static>(&self, key: &str, error: SdkError<E>) -> StoreError {
+    /// Forgets an upload that the bucket refuses, such as one that has expired, so that the next
+    /// write begins anew.
+    fn upload_failed<E: std::error::Error + 'static>(
+        &self,
+        key: &str,
+        error: SdkError<E>,
+    ) -> StoreError {
         if matches!(status_of(&error), Some(400..=404)) {
             self.unfinished().remove(key);
         }
         self.failed(error)
     }
 
-    async fn write_part(&self, key: &str, id: &str, index: u64, stored: Stored, source: &Source) -> Result<CompletedPart> {
-        let (number, range) = (index as i32 + 1, index * PART_BYTES..stored.size.min((index + 1) * PART_BYTES));
+    async fn write_part(
+        &self,
+        key: &str,
+        id: &str,
+        index: u64,
+        stored: Stored,
+        source: &Source,
+    ) -> Result<CompletedPart> {
+        let (number, range) =
+            (index as i32 + 1, index * PART_BYTES..stored.size.min((index + 1) * PART_BYTES));
         let tag = match source {
             Source::Disk(disk) => {
                 let _buffer = self.buffered.acquire_many(PART_BYTES as u32).await;
                 let bytes = read_part(disk, stored.digest, range).await?;
-                let request = self.client.upload_part().bucket(&self.name).key(key).upload_id(id).part_number(number);
-                request.body(bytes.into()).send().boxed().await.map_err(|error| self.upload_failed(key, error))?.e_tag
+                let request = self
+                    .client
+                    .upload_part()
+                    .bucket(&self.name)
+                    .key(key)
+                    .upload_id(id)
+                    .part_number(number);
+                request
+                    .body(bytes.into())
+                    .send()
+                    .boxed()
+                    .await
+                    .map_err(|error| self.upload_failed(key, error))?
+                    .e_tag
             }
             Source::Folder(from) => {
-                let request = self.client.upload_part_copy().bucket(&self.name).key(key).upload_id(id).part_number(number);
-                let request = request.copy_source(self.copy_source(from, stored.digest)).copy_source_range(header_of(&range));
-                let copied = request.send().boxed().await.map_err(|error| self.upload_failed(key, error))?;
+                let request = self
+                    .client
+                    .upload_part_copy()
+                    .bucket(&self.name)
+                    .key(key)
+                    .upload_id(id)
+                    .part_number(number);
+                let request = request
+                    .copy_source(self.copy_source(from, stored.digest))
+                    .copy_source_range(header_of(&range));
+                let copied =
+                    request.send().boxed().await.map_err(|error| self.upload_failed(key, error))?;
                 copied.copy_part_result.and_then(|result| result.e_tag)
             }
         };

@@ -1,4 +1,5 @@
-//! How much the store holds: counted after a start, shard by shard, while objects come and go already. Knows nothing of files.
+//! How much the store holds: counted after a start, shard by shard, while objects come and go
+//! already. Knows nothing of files.
 
 use super::{Stored, Totals};
 use swell_model::digest::Digest;
@@ -6,7 +7,8 @@ use swell_model::digest::Digest;
 /// How many shards there are, by the first byte of a digest.
 const SHARDS: u16 = 256;
 
-/// The totals of the shards that were counted. A change of an object is counted under the lock around this.
+/// The totals of the shards that were counted. A change of an object is counted under the lock
+/// around this.
 #[derive(Default)]
 pub(super) struct Count {
     totals: Totals,
@@ -25,7 +27,8 @@ impl Count {
             let Totals { bytes, objects } = self.totals;
             self.totals = Totals {
                 bytes: (bytes + now.unwrap_or(0)).saturating_sub(before.unwrap_or(0)),
-                objects: (objects + u64::from(now.is_some())).saturating_sub(u64::from(before.is_some())),
+                objects: (objects + u64::from(now.is_some()))
+                    .saturating_sub(u64::from(before.is_some())),
             };
         }
     }
@@ -36,7 +39,8 @@ impl Count {
         u8::try_from(self.shards).ok()
     }
 
-    /// Adds the objects of the shard that [`Count::begin`] named. Returns whether they count: nothing of it changed since.
+    /// Adds the objects of the shard that [`Count::begin`] named. Returns whether they count:
+    /// nothing of it changed since.
     pub fn finish(&mut self, objects: &[Stored]) -> bool {
         if !self.is_disturbed {
             self.totals.bytes += objects.iter().map(|stored| stored.size).sum::<u64>();

@@ -1,4 +1,5 @@
-//! The content store on a server's own disk: the async interface of [`super::layout`]. Knows nothing of other servers' copies.
+//! The content store on a server's own disk: the async interface of [`super::layout`]. Knows
+//! nothing of other servers' copies.
 
 use std::{
     fs::File,
@@ -16,7 +17,8 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::BoxFuture};
 
 use super::{
-    ByteStream, ContentStore, EmbeddedOptions, Result, Scrubbed, StoreError, Stored, UploadId, Usage, check_range,
+    ByteStream, ContentStore, EmbeddedOptions, Result, Scrubbed, StoreError, Stored, UploadId,
+    Usage, check_range,
     layout::{Layout, io_error},
     read_threads::ReadThreads,
     uploads::{Sending, Sink, drain, run_blocking},
@@ -37,15 +39,18 @@ pub struct Embedded {
 }
 
 impl Embedded {
-    /// Opens the store in `dir`, which is created if missing, and removes unusable leftovers of an interrupted process.
+    /// Opens the store in `dir`, which is created if missing, and removes unusable leftovers of an
+    /// interrupted process.
     pub async fn open(dir: impl AsRef<Path>, options: EmbeddedOptions) -> Result<Self> {
         let dir = dir.as_ref().to_owned();
         let layout = run_blocking(move || Layout::open(&dir, options)).await?;
-        let reads = Arc::new(ReadThreads::start().map_err(io_error("start threads for", layout.dir()))?);
+        let reads =
+            Arc::new(ReadThreads::start().map_err(io_error("start threads for", layout.dir()))?);
         let (layout, sending, next_put) = (Arc::new(layout), Arc::default(), Arc::default());
         let counted = Arc::downgrade(&layout);
         // Its own thread, since a runtime would wait for it when it ends.
-        let spawned = thread::Builder::new().name("content-count".to_owned()).spawn(move || count(&counted));
+        let spawned =
+            thread::Builder::new().name("content-count".to_owned()).spawn(move || count(&counted));
         spawned.map_err(io_error("start a thread for", layout.dir()))?;
         Ok(Self { layout, reads, sending, next_put, options })
     }
@@ -55,8 +60,8 @@ impl Embedded {
         self.layout.dir()
     }
 
-    /// Removes idle uploads, and deleted objects that can no longer be restored. Call it periodically. Returns the number of files
-    /// removed.
+    /// Removes idle uploads, and deleted objects that can no longer be restored. Call it
+    /// periodically. Returns the number of files removed.
     pub async fn purge(&self) -> Result<usize> {
         self.purge_older(self.options.tombstone).await
     }
@@ -84,19 +89,34 @@ impl Embedded {
 
     /// Says of each object whether it is stored.
     pub(super) async fn has_each(&self, digests: Vec<Digest>) -> Result<Vec<bool>> {
-        self.on_disk(move |layout| digests.into_iter().map(|digest| Ok(layout.stat(digest)?.is_some())).collect()).await
+        self.on_disk(move |layout| {
+            digests.into_iter().map(|digest| Ok(layout.stat(digest)?.is_some())).collect()
+        })
+        .await
     }
 
     /// Reads from an unfinished upload of `digest`.
-    pub(super) async fn read_upload(&self, upload: &UploadId, digest: Digest, range: Range<u64>) -> Result<ByteStream> {
+    pub(super) async fn read_upload(
+        &self,
+        upload: &UploadId,
+        digest: Digest,
+        range: Range<u64>,
+    ) -> Result<ByteStream> {
         self.read(self.layout.upload(&upload.0), digest, range).await
     }
 
-    fn read(&self, path: PathBuf, digest: Digest, range: Range<u64>) -> BoxFuture<'_, Result<ByteStream>> {
+    fn read(
+        &self,
+        path: PathBuf,
+        digest: Digest,
+        range: Range<u64>,
+    ) -> BoxFuture<'_, Result<ByteStream>> {
         let open = move || {
             let mut file = match File::open(&path) {
                 Ok(file) => file,
-                Err(error) if error.kind() == ErrorKind::NotFound => return Err(StoreError::NotFound(digest)),
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    return Err(StoreError::NotFound(digest));
+                }
                 Err(error) => return Err(io_error("open", &path)(error)),
             };
             let size = file.metadata().map_err(io_error("stat", &path))?.len();
@@ -122,7 +142,12 @@ impl Embedded {
     }
 
     /// Adds `content` to `sink`, and makes it an object.
-    async fn finish(&self, sink: Sink, content: ByteStream, expected: Option<Digest>) -> Result<Stored> {
+    async fn finish(
+        &self,
+        sink: Sink,
+        content: ByteStream,
+        expected: Option<Digest>,
+    ) -> Result<Stored> {
         let sink = drain(sink, content, self.options.stall).await?;
         self.on_disk(move |layout| {
             let (found, size) = (sink.digest(), sink.size());
@@ -156,7 +181,9 @@ fn count(layout: &Weak<Layout>) {
         match layout.count_next() {
             Ok(true) => {}
             Ok(false) => return,
-            Err(error) => return tracing::warn!(%error, "failed to count the objects of the content store"),
+            Err(error) => {
+                return tracing::warn!(%error, "failed to count the objects of the content store");
+            }
         }
     }
 }
@@ -252,7 +279,13 @@ impl ContentStore for Embedded {
         })
     }
 
-    fn put_resumable(&self, upload: UploadId, offset: u64, rest: ByteStream, expected: Digest) -> BoxFuture<'_, Result<Stored>> {
+    fn put_resumable(
+        &self,
+        upload: UploadId,
+        offset: u64,
+        rest: ByteStream,
+        expected: Digest,
+    ) -> BoxFuture<'_, Result<Stored>> {
         async move {
             let (claim, path) = (self.sending.claim(&upload)?, self.layout.upload(&upload.0));
             let sink = run_blocking(move || Sink::resume(path, claim, offset)).await?;

@@ -1,4 +1,5 @@
-//! The trait of all content stores, with its types and errors. Knows nothing of where bytes are kept.
+//! The trait of all content stores, with its types and errors. Knows nothing of where bytes are
+//! kept.
 
 use std::{collections::BTreeMap, fmt, io, ops::Range, path::PathBuf, str::FromStr};
 
@@ -40,7 +41,8 @@ pub struct Usage {
     pub capacity_bytes: u64,
     /// Level against the water marks.
     pub level: Level,
-    /// Objects on this disk that lack a copy elsewhere; `None` until they are counted, and in place of a zero from before a change of the servers.
+    /// Objects on this disk that lack a copy elsewhere; `None` until they are counted, and in place
+    /// of a zero from before a change of the servers.
     pub missing_replicas: Option<u64>,
 }
 
@@ -59,11 +61,13 @@ pub enum Scrubbed {
     Intact,
     /// There is no such object.
     Missing,
-    /// It did not match its digest, or the disk fails to read it: then `found` is the default. It is no longer served, and set aside for inspection.
+    /// It did not match its digest, or the disk fails to read it: then `found` is the default. It
+    /// is no longer served, and set aside for inspection.
     Corrupt { found: Digest },
 }
 
-/// The name of an upload that can be resumed: chosen by the client, 1 to 100 of `a-z 0-9 - _`, the digest's hexadecimal digits for example.
+/// The name of an upload that can be resumed: chosen by the client, 1 to 100 of `a-z 0-9 - _`, the
+/// digest's hexadecimal digits for example.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct UploadId(pub(super) String);
 
@@ -76,7 +80,8 @@ impl FromStr for UploadId {
     type Err = UploadIdError;
 
     fn from_str(text: &str) -> Result<Self, UploadIdError> {
-        let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_');
+        let allowed =
+            |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_');
         let good = (1..=100).contains(&text.len()) && text.chars().all(allowed);
         if good { Ok(Self(text.to_owned())) } else { Err(UploadIdError(text.to_owned())) }
     }
@@ -95,7 +100,9 @@ pub enum StoreError {
     #[error("this store has no content {0}")]
     NotFound(Digest),
     /// The content received does not match the digest announced; it is discarded.
-    #[error("the content sent is {found} ({size} bytes), not {expected} as announced; send it again")]
+    #[error(
+        "the content sent is {found} ({size} bytes), not {expected} as announced; send it again"
+    )]
     Mismatch {
         expected: Digest,
         /// The digest of what came.
@@ -159,7 +166,9 @@ impl From<SpaceError> for StoreError {
     fn from(error: SpaceError) -> Self {
         match error {
             SpaceError::NoSpace(error) => Self::NoSpace(error),
-            SpaceError::Unknown { path, source } => Self::Io { action: "ask for the space of", path, source },
+            SpaceError::Unknown { path, source } => {
+                Self::Io { action: "ask for the space of", path, source }
+            }
         }
     }
 }
@@ -187,13 +196,16 @@ impl StoreError {
 
 pub(super) type Result<T, E = StoreError> = std::result::Result<T, E>;
 
-/// Stores bytes by their SHA-256. What `put` and `put_resumable` acknowledged is durable; incomplete objects are never visible.
+/// Stores bytes by their SHA-256. What `put` and `put_resumable` acknowledged is durable;
+/// incomplete objects are never visible.
 pub trait ContentStore: Send + Sync + 'static {
-    /// Stores a stream, and leases it as [`ContentStore::lease`] does. With `expected`, any other digest is refused. Idempotent.
+    /// Stores a stream, and leases it as [`ContentStore::lease`] does. With `expected`, any other
+    /// digest is refused. Idempotent.
     fn put(&self, content: ByteStream, expected: Option<Digest>) -> BoxFuture<'_, Result<Stored>>;
 
-    /// Like [`ContentStore::put`], without a digest expected and without waiting for the disk: a power failure soon after may take it or damage
-    /// it, so it is for what nobody depends on, and whoever reads it checks its digest.
+    /// Like [`ContentStore::put`], without a digest expected and without waiting for the disk: a
+    /// power failure soon after may take it or damage it, so it is for what nobody depends on, and
+    /// whoever reads it checks its digest.
     fn put_unsynced(&self, content: ByteStream) -> BoxFuture<'_, Result<Stored>>;
 
     /// The bytes `range` of an object.
@@ -202,11 +214,12 @@ pub trait ContentStore: Send + Sync + 'static {
     /// The object, if it is stored.
     fn stat(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Stored>>>;
 
-    /// Protects the object from deletion for the time of a lease (an hour), and restores it if it was deleted within the last hour.
-    /// Returns false when it is not stored and must be put.
+    /// Protects the object from deletion for the time of a lease (an hour), and restores it if it
+    /// was deleted within the last hour. Returns false when it is not stored and must be put.
     fn lease(&self, digest: Digest) -> BoxFuture<'_, Result<bool>>;
 
-    /// Deletes the object, unless it is leased. For an hour [`ContentStore::lease`] restores it. Returns false when it was not stored.
+    /// Deletes the object, unless it is leased. For an hour [`ContentStore::lease`] restores it.
+    /// Returns false when it was not stored.
     fn delete(&self, digest: Digest) -> BoxFuture<'_, Result<bool>>;
 
     /// Like [`ContentStore::delete`], but also refuses what was put or leased within `unused_for`.
@@ -228,21 +241,28 @@ pub trait ContentStore: Send + Sync + 'static {
         None
     }
 
-    /// Has a server that is about to leave pass on the objects that only it has. Fails after some seconds while that goes on: ask again.
-    /// A server that does not answer has nothing to pass on.
+    /// Has a server that is about to leave pass on the objects that only it has. Fails after some
+    /// seconds while that goes on: ask again. A server that does not answer has nothing to pass on.
     fn hand_over(&self, _server: u64) -> BoxFuture<'_, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Reads the object and sets it aside if it does not match its digest, or is unreadable on a disk that works otherwise.
+    /// Reads the object and sets it aside if it does not match its digest, or is unreadable on a
+    /// disk that works otherwise.
     fn scrub(&self, digest: Digest) -> BoxFuture<'_, Result<Scrubbed>>;
 
     /// Bytes that an upload has: where it continues; 0 before it begins.
     fn upload_offset(&self, upload: UploadId) -> BoxFuture<'_, Result<u64>>;
 
-    /// Like [`ContentStore::put`] of the first `offset` bytes of an upload, followed by `rest`. When the stream breaks, what was received
-    /// is kept for a day.
-    fn put_resumable(&self, upload: UploadId, offset: u64, rest: ByteStream, expected: Digest) -> BoxFuture<'_, Result<Stored>>;
+    /// Like [`ContentStore::put`] of the first `offset` bytes of an upload, followed by `rest`.
+    /// When the stream breaks, what was received is kept for a day.
+    fn put_resumable(
+        &self,
+        upload: UploadId,
+        offset: u64,
+        rest: ByteStream,
+        expected: Digest,
+    ) -> BoxFuture<'_, Result<Stored>>;
 }
 
 /// Bytes in memory as a stream.
@@ -270,8 +290,8 @@ pub async fn read_small(store: &dyn ContentStore, digest: Digest, bytes_max: u64
     Ok(whole.freeze())
 }
 
-/// Whether an object that was stored is gone, damaged, or on no server that answers, so that one that can be made anew should be.
-/// Otherwise it is leased: see [`ContentStore::lease`].
+/// Whether an object that was stored is gone, damaged, or on no server that answers, so that one
+/// that can be made anew should be. Otherwise it is leased: see [`ContentStore::lease`].
 pub async fn is_lost(store: &dyn ContentStore, digest: Digest) -> Result<bool> {
     // What is damaged is set aside, and cannot be leased.
     match store.scrub(digest).and_then(|_| store.lease(digest)).await {

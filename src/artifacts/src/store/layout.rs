@@ -1,7 +1,8 @@
 //! The files of the embedded store, and atomic changes of them. Blocking; knows nothing of streams.
 //!
-//! `objects/ab/cdef…` (an object; its modification time is when it was last put or leased), `partial/` (uploads),
-//! `deleted/<hex>` (tombstones, with the bytes), `corrupt/<hex>` (what scrubbing set aside; only people remove it), `scrub-cursor`.
+//! `objects/ab/cdef…` (an object; its modification time is when it was last put or leased),
+//! `partial/` (uploads), `deleted/<hex>` (tombstones, with the bytes), `corrupt/<hex>` (what
+//! scrubbing set aside; only people remove it), `scrub-cursor`.
 
 use std::{
     fs::{self, File},
@@ -25,7 +26,8 @@ use swell_model::{
     units::{ByteSize, Millis},
 };
 
-/// Prefix of files in `partial/` that do not outlive their process: those of `put`, and expired tombstones. No upload can have such a name.
+/// Prefix of files in `partial/` that do not outlive their process: those of `put`, and expired
+/// tombstones. No upload can have such a name.
 const PUT_PREFIX: &str = ".put-";
 
 pub(super) struct Layout {
@@ -33,7 +35,8 @@ pub(super) struct Layout {
     options: EmbeddedOptions,
     /// When the store was opened, by the wall clock and by the monotonic one.
     opened: (SystemTime, Instant),
-    /// Held while an object appears or disappears, so that a lease and a deletion see each other. Never over a long operation.
+    /// Held while an object appears or disappears, so that a lease and a deletion see each other.
+    /// Never over a long operation.
     count: Mutex<Count>,
     /// Number of damaged objects that were set aside since the store was opened.
     damaged: AtomicU64,
@@ -82,7 +85,10 @@ struct Hashed {
 }
 
 /// The digest of a file that the disk fails to read is the default one.
-fn hash_file(path: &Path, read: impl Fn(File) -> io::Result<(Digest, u64)>) -> Result<Option<Hashed>> {
+fn hash_file(
+    path: &Path,
+    read: impl Fn(File) -> io::Result<(Digest, u64)>,
+) -> Result<Option<Hashed>> {
     let mut unreadable = None;
     for _ in 0..READS_MAX {
         let file = match File::open(path) {
@@ -95,7 +101,11 @@ fn hash_file(path: &Path, read: impl Fn(File) -> io::Result<(Digest, u64)>) -> R
             Ok((digest, size)) => return Ok(Some(Hashed { digest, size, inode: metadata.ino() })),
             Err(error) if error.raw_os_error() == Some(Errno::EIO as i32) => {
                 tracing::error!(path = %path.display(), %error, "failed to read content; see the server's disk");
-                unreadable = Some(Hashed { digest: Digest::default(), size: metadata.len(), inode: metadata.ino() });
+                unreadable = Some(Hashed {
+                    digest: Digest::default(),
+                    size: metadata.len(),
+                    inode: metadata.ino(),
+                });
             }
             Err(error) => return Err(io_error("read", path)(error)),
         }
@@ -106,7 +116,13 @@ fn hash_file(path: &Path, read: impl Fn(File) -> io::Result<(Digest, u64)>) -> R
 impl Layout {
     pub(super) fn open(dir: &Path, options: EmbeddedOptions) -> Result<Self> {
         let opened = (SystemTime::now(), Instant::now());
-        let layout = Self { dir: dir.to_owned(), options, opened, count: Mutex::default(), damaged: AtomicU64::new(0) };
+        let layout = Self {
+            dir: dir.to_owned(),
+            options,
+            opened,
+            count: Mutex::default(),
+            damaged: AtomicU64::new(0),
+        };
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
         let shards = (0..=255).map(|shard| layout.shard(shard));
@@ -139,13 +155,15 @@ impl Layout {
         &self.dir
     }
 
-    /// A number that changes whenever objects may have been lost: with each start, and with each damaged one.
+    /// A number that changes whenever objects may have been lost: with each start, and with each
+    /// damaged one.
     pub(super) fn incarnation(&self) -> u64 {
         let opened = self.opened.0.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         (opened.as_nanos() as u64).wrapping_add(self.damaged.load(Ordering::Relaxed))
     }
 
-    /// Now, by the wall clock as it stood when the store was opened: a jump of that clock makes nothing old at once.
+    /// Now, by the wall clock as it stood when the store was opened: a jump of that clock makes
+    /// nothing old at once.
     fn now(&self) -> SystemTime {
         let (wall, monotonic) = self.opened;
         wall + monotonic.elapsed()
@@ -153,7 +171,11 @@ impl Layout {
 
     /// Time since a file was last changed; zero where that lies ahead.
     fn age(&self, metadata: &fs::Metadata) -> Duration {
-        metadata.modified().ok().and_then(|then| self.now().duration_since(then).ok()).unwrap_or_default()
+        metadata
+            .modified()
+            .ok()
+            .and_then(|then| self.now().duration_since(then).ok())
+            .unwrap_or_default()
     }
 
     fn touch(&self, path: &Path) -> io::Result<()> {
@@ -186,11 +208,12 @@ impl Layout {
     }
 
     pub(super) fn stat(&self, digest: Digest) -> Result<Option<Stored>> {
-        Ok(metadata_if_there(&self.object(digest))?.map(|metadata| Stored { digest, size: metadata.len() }))
+        Ok(metadata_if_there(&self.object(digest))?
+            .map(|metadata| Stored { digest, size: metadata.len() }))
     }
 
-    /// Makes the synced file `partial`, whose digest was checked, an object. Replaces one that is there: should that have rotted, it is
-    /// healed.
+    /// Makes the synced file `partial`, whose digest was checked, an object. Replaces one that is
+    /// there: should that have rotted, it is healed.
     pub(super) fn publish(&self, partial: &Path, digest: Digest, size: u64) -> Result<Stored> {
         self.appear(partial, digest, size)?;
         sync_folder(&self.shard(digest.0[0]))?;
@@ -270,21 +293,27 @@ impl Layout {
         let mut digests = Vec::new();
         for entry in fs::read_dir(&shard).map_err(io_error("list", &shard))? {
             let name = entry.map_err(io_error("list", &shard))?.file_name();
-            digests.extend(name.to_str().and_then(|rest| format!("{first:02x}{rest}").parse::<Digest>().ok()));
+            digests.extend(
+                name.to_str().and_then(|rest| format!("{first:02x}{rest}").parse::<Digest>().ok()),
+            );
         }
         digests.sort_unstable();
         Ok(digests)
     }
 
     fn objects_of(&self, first: u8) -> Result<Vec<Stored>> {
-        self.digests_of(first)?.into_iter().filter_map(|digest| self.stat(digest).transpose()).collect()
+        self.digests_of(first)?
+            .into_iter()
+            .filter_map(|digest| self.stat(digest).transpose())
+            .collect()
     }
 
     pub(super) fn list(&self, after: Option<Digest>, limit: usize) -> Result<Vec<Stored>> {
         let limit = limit.min(super::LISTED_MAX);
         let mut page = Vec::new();
         for first in after.map_or(0, |after| after.0[0])..=255 {
-            for digest in self.digests_of(first)?.into_iter().filter(|digest| Some(*digest) > after) {
+            for digest in self.digests_of(first)?.into_iter().filter(|digest| Some(*digest) > after)
+            {
                 if page.len() == limit {
                     return Ok(page);
                 }
@@ -295,8 +324,10 @@ impl Layout {
     }
 
     pub(super) fn usage(&self) -> Result<Usage> {
-        let disk = disk_space::of(&self.dir).map_err(io_error("read the free space of", &self.dir))?;
-        let at = |mark: Option<ByteSize>, default: u64| disk.free < mark.map_or(default, |mark| mark.0);
+        let disk =
+            disk_space::of(&self.dir).map_err(io_error("read the free space of", &self.dir))?;
+        let at =
+            |mark: Option<ByteSize>, default: u64| disk.free < mark.map_or(default, |mark| mark.0);
         let level = match () {
             () if at(self.options.high_water, (disk.capacity / 10).min(4 << 30)) => Level::High,
             () if at(self.options.low_water, (disk.capacity / 5).min(16 << 30)) => Level::Low,
@@ -316,11 +347,18 @@ impl Layout {
     }
 
     /// `read` returns the digest and the size of a file.
-    fn scrub_by(&self, digest: Digest, read: impl Fn(File) -> io::Result<(Digest, u64)>) -> Result<Scrubbed> {
+    fn scrub_by(
+        &self,
+        digest: Digest,
+        read: impl Fn(File) -> io::Result<(Digest, u64)>,
+    ) -> Result<Scrubbed> {
         let object = self.object(digest);
-        let Some(Hashed { digest: found, size, inode }) = hash_file(&object, read)? else { return Ok(Scrubbed::Missing) };
+        let Some(Hashed { digest: found, size, inode }) = hash_file(&object, read)? else {
+            return Ok(Scrubbed::Missing);
+        };
         if found == Digest::default() {
-            // A disk that fails as a whole says nothing of one object, and may come back with all of them.
+            // A disk that fails as a whole says nothing of one object, and may come back with all
+            // of them.
             self.check_writable()?;
         } else if found == digest {
             return Ok(Scrubbed::Intact);
@@ -346,7 +384,8 @@ impl Layout {
     /// Fails unless a write reaches the disk.
     fn check_writable(&self) -> Result<()> {
         let probe = self.upload(&format!("{PUT_PREFIX}probe"));
-        let written = File::create(&probe).and_then(|mut file| file.write_all(b"probe").and_then(|()| file.sync_all()));
+        let written = File::create(&probe)
+            .and_then(|mut file| file.write_all(b"probe").and_then(|()| file.sync_all()));
         written.map_err(io_error("write", &probe))?;
         remove_if_there(&probe).map(drop)
     }
@@ -373,8 +412,9 @@ impl Layout {
         Ok(metadata.is_some_and(|metadata| self.age(&metadata) >= kept.as_duration()))
     }
 
-    /// Puts a tombstone where no lease finds it, and returns that place. None where it was restored or made anew since it was listed. Removing
-    /// the file is left to the caller: that takes as long as it is large, and nobody should wait for the lock meanwhile.
+    /// Puts a tombstone where no lease finds it, and returns that place. None where it was restored
+    /// or made anew since it was listed. Removing the file is left to the caller: that takes as
+    /// long as it is large, and nobody should wait for the lock meanwhile.
     fn take_expired(&self, tombstone: &Path, kept: Millis) -> Result<Option<PathBuf>> {
         let _count = self.count();
         if !self.is_expired(tombstone, kept)? {
@@ -393,7 +433,9 @@ impl Layout {
             let entry = entry.map_err(io_error("list", folder))?;
             let path = entry.path();
             let Some(metadata) = metadata_if_there(&path)? else { continue };
-            if goes(&entry.file_name().to_string_lossy(), self.age(&metadata)) && remove_if_there(&path)? {
+            if goes(&entry.file_name().to_string_lossy(), self.age(&metadata))
+                && remove_if_there(&path)?
+            {
                 tracing::debug!(path = %path.display(), bytes = metadata.len(), "removed an expired file");
                 removed += 1;
             }
@@ -432,7 +474,9 @@ mod tests {
 
         assert!(layout.scrub_by(digest, |_| Err(nix::errno::Errno::ENOMEM.into())).is_err());
         let has_failed = std::cell::Cell::new(false);
-        let once = |file: File| if has_failed.replace(true) { hash::of(file) } else { Err(bad_sector.into()) };
+        let once = |file: File| {
+            if has_failed.replace(true) { hash::of(file) } else { Err(bad_sector.into()) }
+        };
         assert_eq!(layout.scrub_by(digest, once).unwrap(), Scrubbed::Intact);
         // Nothing can be written.
         fs::remove_dir(dir.path().join("partial")).unwrap();
@@ -441,7 +485,10 @@ mod tests {
 
         fs::create_dir(dir.path().join("partial")).unwrap();
         let scrubbed = layout.scrub_by(digest, |_| Err(bad_sector.into())).unwrap();
-        assert_eq!((scrubbed, layout.stat(digest).unwrap()), (Scrubbed::Corrupt { found: Digest::default() }, None));
+        assert_eq!(
+            (scrubbed, layout.stat(digest).unwrap()),
+            (Scrubbed::Corrupt { found: Digest::default() }, None)
+        );
         assert_eq!(fs::read(dir.path().join("corrupt").join(digest.hex())).unwrap(), b"artifact");
         assert_eq!(layout.usage().unwrap().totals.map(|totals| totals.bytes), Some(0));
         assert_ne!(layout.incarnation(), incarnation, "the other servers replace it");
@@ -450,7 +497,11 @@ mod tests {
     #[test]
     fn tombstone_that_was_restored_since_it_was_listed_is_not_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let options = EmbeddedOptions { lease: Millis(0), tombstone: Millis(0), ..EmbeddedOptions::default() };
+        let options = EmbeddedOptions {
+            lease: Millis(0),
+            tombstone: Millis(0),
+            ..EmbeddedOptions::default()
+        };
         let layout = Layout::open(dir.path(), options).unwrap();
         let digest = Digest::of(b"artifact");
         let partial = layout.put_file(0);
@@ -458,7 +509,10 @@ mod tests {
         layout.publish(&partial, digest, 8).unwrap();
         let tombstone = layout.tombstone(digest);
 
-        assert!(layout.delete(digest, Millis(0)).unwrap() && layout.is_expired(&tombstone, Millis(0)).unwrap());
+        assert!(
+            layout.delete(digest, Millis(0)).unwrap()
+                && layout.is_expired(&tombstone, Millis(0)).unwrap()
+        );
         assert!(layout.lease(digest).unwrap());
         assert_eq!(layout.take_expired(&tombstone, Millis(0)).unwrap(), None);
         assert!(layout.stat(digest).unwrap().is_some());

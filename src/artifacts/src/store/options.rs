@@ -24,7 +24,8 @@ pub struct ContentSettings {
 /// Options of an embedded store. The defaults are meant for production.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EmbeddedOptions {
-    /// Time after being put or leased during which an object is not deleted: longer than a build takes from finding it to naming it in state.
+    /// Time after being put or leased during which an object is not deleted: longer than a build
+    /// takes from finding it to naming it in state.
     pub lease: Millis,
     /// Time during which a deleted object can be restored.
     pub tombstone: Millis,
@@ -32,20 +33,30 @@ pub struct EmbeddedOptions {
     pub upload: Millis,
     /// Time that a sender may be silent.
     pub stall: Millis,
-    /// Free space below which the oldest artifacts are deleted. By default a fifth of the disk, at most 16 GiB.
+    /// Free space below which the oldest artifacts are deleted. By default a fifth of the disk, at
+    /// most 16 GiB.
     pub low_water: Option<ByteSize>,
     /// Free space below which builds wait. By default a tenth of the disk, at most 4 GiB.
     pub high_water: Option<ByteSize>,
 }
 
 impl EmbeddedOptions {
-    /// Refuses to delete an object that was put or leased `age` ago, if that is within its lease or `unused_for`.
-    pub(super) fn check_unused(&self, digest: Digest, age: Duration, unused_for: Millis) -> Result<()> {
+    /// Refuses to delete an object that was put or leased `age` ago, if that is within its lease or
+    /// `unused_for`.
+    pub(super) fn check_unused(
+        &self,
+        digest: Digest,
+        age: Duration,
+        unused_for: Millis,
+    ) -> Result<()> {
         let left = self.lease.max(unused_for).as_duration().saturating_sub(age);
         if left.is_zero() {
             return Ok(());
         }
-        Err(StoreError::Leased { digest, left: Millis(left.as_millis().try_into().unwrap_or(u64::MAX)) })
+        Err(StoreError::Leased {
+            digest,
+            left: Millis(left.as_millis().try_into().unwrap_or(u64::MAX)),
+        })
     }
 }
 

@@ -1,10 +1,14 @@
-//! The requests with which a server uses the disks of the others, and their answers. Knows nothing of where copies belong.
+//! The requests with which a server uses the disks of the others, and their answers. Knows nothing
+//! of where copies belong.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{ByteStream, ContentStore as _, Embedded, Result, Scrubbed, StoreError, Stored, UploadId, turns::Turns};
+use super::{
+    ByteStream, ContentStore as _, Embedded, Result, Scrubbed, StoreError, Stored, UploadId,
+    turns::Turns,
+};
 use swell_model::{digest::Digest, units::Millis};
 use swell_peers::{Channel, Method, Peers, no_bytes};
 use swell_system::error_chain::chain;
@@ -14,7 +18,8 @@ pub(super) type Request<Q, A> = Method<Q, Result<A, String>>;
 
 const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) const STAT: Request<Digest, Option<Stored>> = Method::new("content/stat", Channel::Calls);
+pub(super) const STAT: Request<Digest, Option<Stored>> =
+    Method::new("content/stat", Channel::Calls);
 pub(super) const LEASE: Request<Digest, bool> = Method::new("content/lease", Channel::Calls);
 pub(super) const DELETE: Request<Deletion, Deleted> = Method::new("content/delete", Channel::Calls);
 pub(super) const UPLOAD_OFFSET: Request<String, u64> =
@@ -23,9 +28,11 @@ pub(super) const HAS_EACH: Request<Vec<Digest>, Vec<bool>> =
     Method::new("content/has-each", Channel::Bulk).timeout(LISTING_TIMEOUT);
 pub(super) const LIST: Request<(Option<Digest>, usize), Vec<Stored>> =
     Method::new("content/list", Channel::Bulk).timeout(LISTING_TIMEOUT).bytes_max(2 << 20);
-pub(super) const SCRUB: Request<Digest, Scrubbed> = Method::new("content/scrub", Channel::Bulk).timeout(Duration::from_secs(600));
+pub(super) const SCRUB: Request<Digest, Scrubbed> =
+    Method::new("content/scrub", Channel::Bulk).timeout(Duration::from_secs(600));
 /// Has the other server fetch a copy from the one that asks, which bounds the time by the size.
-const COPY: Request<Stored, ()> = Method::new("content/copy", Channel::Bulk).timeout(Duration::from_secs(24 * 3600));
+const COPY: Request<Stored, ()> =
+    Method::new("content/copy", Channel::Bulk).timeout(Duration::from_secs(24 * 3600));
 const READ: Request<Part, ()> = Method::new("content/read", Channel::Bulk);
 
 /// A request to delete a copy.
@@ -68,7 +75,9 @@ pub(super) async fn ask<Q: Serialize, A: DeserializeOwned>(
 pub(super) async fn read_from(peers: &Peers, server: u64, part: Part) -> Result<ByteStream> {
     match peers.stream(server, &READ, &part, no_bytes()).await {
         Ok((Ok(()), bytes)) => Ok(bytes),
-        Ok((Err(error), _)) => Err(StoreError::unavailable("read content", format!("server {server}: {error}"))),
+        Ok((Err(error), _)) => {
+            Err(StoreError::unavailable("read content", format!("server {server}: {error}")))
+        }
         Err(error) => Err(StoreError::unavailable("read content", error)),
     }
 }
@@ -81,8 +90,15 @@ pub(super) async fn copy_to(peers: &Peers, server: u64, stored: Stored) -> Resul
 }
 
 /// Carries out a deletion on this server's disk.
-pub(super) async fn delete_here(disk: Embedded, Deletion { digest, unused_for, is_trial }: Deletion) -> Result<Deleted> {
-    let deleted = if is_trial { disk.may_delete(digest, unused_for).await } else { disk.delete_unused(digest, unused_for).await };
+pub(super) async fn delete_here(
+    disk: Embedded,
+    Deletion { digest, unused_for, is_trial }: Deletion,
+) -> Result<Deleted> {
+    let deleted = if is_trial {
+        disk.may_delete(digest, unused_for).await
+    } else {
+        disk.delete_unused(digest, unused_for).await
+    };
     match deleted {
         Ok(true) => Ok(Deleted::Done),
         Ok(false) => Ok(Deleted::Missing),
@@ -93,11 +109,16 @@ pub(super) async fn delete_here(disk: Embedded, Deletion { digest, unused_for, i
 
 /// Lets other servers read from this disk, and so continue its uploads.
 pub(super) fn answer_reads(peers: &Peers, disk: &Embedded) {
-    answer(peers, disk, &UPLOAD_OFFSET, |disk, _, name| async move { disk.upload_offset(upload_id(&name)?).await });
+    answer(peers, disk, &UPLOAD_OFFSET, |disk, _, name| async move {
+        disk.upload_offset(upload_id(&name)?).await
+    });
     let disk = disk.clone();
     peers.answer_stream(&READ, move |_, part, _| {
         let read = read_here(disk.clone(), part);
-        async move { read.await.map_or_else(|error| (Err(chain(&error)), no_bytes()), |bytes| (Ok(()), bytes)) }
+        async move {
+            read.await
+                .map_or_else(|error| (Err(chain(&error)), no_bytes()), |bytes| (Ok(()), bytes))
+        }
     });
 }
 
@@ -107,7 +128,12 @@ pub(super) fn answer_copies(peers: &Peers, disk: &Embedded) {
     answer(peers, disk, &LEASE, |disk, _, digest| async move { disk.lease(digest).await });
     answer(peers, disk, &SCRUB, |disk, _, digest| async move { disk.scrub(digest).await });
     answer(peers, disk, &HAS_EACH, |disk, _, digests| async move { disk.has_each(digests).await });
-    answer(peers, disk, &LIST, |disk, _, (after, limit)| async move { disk.list(after, limit).await });
+    answer(
+        peers,
+        disk,
+        &LIST,
+        |disk, _, (after, limit)| async move { disk.list(after, limit).await },
+    );
     answer(peers, disk, &DELETE, |disk, _, deletion| delete_here(disk, deletion));
     let (sources, turns) = (peers.clone(), Arc::new(Turns::default()));
     answer(peers, disk, &COPY, move |disk, source, Stored { digest, size }| {
@@ -119,7 +145,8 @@ pub(super) fn answer_copies(peers: &Peers, disk: &Embedded) {
             if is_intact && disk.lease(digest).await? {
                 return Ok(());
             }
-            let bytes = read_from(&sources, source, Part { digest, upload: None, range: 0..size }).await?;
+            let bytes =
+                read_from(&sources, source, Part { digest, upload: None, range: 0..size }).await?;
             let copied = disk.put(bytes, Some(digest)).await;
             if matches!(copied, Err(StoreError::Mismatch { .. })) {
                 ask(&sources, source, &SCRUB, &digest)

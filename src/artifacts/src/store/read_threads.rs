@@ -1,5 +1,5 @@
-//! A few threads of their own for reading objects, so that a fleet that fetches keeps nobody else's disk work waiting, however slow the
-//! disk is. Knows nothing of objects.
+//! A few threads of their own for reading objects, so that a fleet that fetches keeps nobody else's
+//! disk work waiting, however slow the disk is. Knows nothing of objects.
 
 use std::{
     io,
@@ -47,10 +47,20 @@ impl ReadThreads {
     ///
     /// # Errors
     /// Those of `read`; and an error where it panicked.
-    pub async fn run<T: Send + 'static>(&self, read: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-        let failed = |reason: &str| StoreError::Io { action: "read", path: PathBuf::new(), source: io::Error::other(reason) };
+    pub async fn run<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let failed = |reason: &str| StoreError::Io {
+            action: "read",
+            path: PathBuf::new(),
+            source: io::Error::other(reason),
+        };
         // The semaphore is never closed.
-        let place = Arc::clone(&self.places).acquire_owned().await.map_err(|_| failed("the store is closed"))?;
+        let place = Arc::clone(&self.places)
+            .acquire_owned()
+            .await
+            .map_err(|_| failed("the store is closed"))?;
         let (answer, answered) = oneshot::channel();
         let job = Box::new(move || {
             let result = read();

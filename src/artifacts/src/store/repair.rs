@@ -1,5 +1,6 @@
-//! Makes missing copies. Each server compares its own objects with the other disks and offers what they lack, so the debt is in no record
-//! that could be lost. Never deletes because another server did: garbage that returns goes with the next sweep.
+//! Makes missing copies. Each server compares its own objects with the other disks and offers what
+//! they lack, so the debt is in no record that could be lost. Never deletes because another server
+//! did: garbage that returns goes with the next sweep.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,7 +29,8 @@ const COPIED_AT_ONCE: usize = 4;
 const PASS_EVERY: Duration = Duration::from_secs(3600);
 /// Least pause between passes while there is debt.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// A pause is so many times as long as counting took, so that a larger store costs no larger share of the time.
+/// A pause is so many times as long as counting took, so that a larger store costs no larger share
+/// of the time.
 const PAUSE_FACTOR: u32 = 50;
 
 /// The repair of this server's objects.
@@ -36,7 +38,8 @@ pub(super) struct Repair {
     servers: Arc<Servers>,
     /// Sizes of new objects that may lack a copy. When it is full, all objects are compared.
     noted: Mutex<BTreeMap<Digest, u64>>,
-    /// Whether new objects were left over since the last pass began, which may not have counted them.
+    /// Whether new objects were left over since the last pass began, which may not have counted
+    /// them.
     needs_pass: AtomicBool,
 }
 
@@ -70,12 +73,18 @@ impl Repair {
     async fn repair_noted(&self) -> Infallible {
         loop {
             tokio::time::sleep(TICK).await;
-            let noted = std::mem::take(&mut *self.noted.lock().unwrap_or_else(PoisonError::into_inner));
+            let noted =
+                std::mem::take(&mut *self.noted.lock().unwrap_or_else(PoisonError::into_inner));
             if !noted.is_empty() {
                 let was_full = noted.len() == PAGE;
-                let (_, left) = self.repair(noted.into_iter().map(|(digest, size)| Stored { digest, size }).collect()).await;
+                let (_, left) = self
+                    .repair(
+                        noted.into_iter().map(|(digest, size)| Stored { digest, size }).collect(),
+                    )
+                    .await;
                 self.servers.backlog.send_modify(|backlog| {
-                    backlog.missing_replicas = backlog.missing_replicas.map(|missing_replicas| missing_replicas + left)
+                    backlog.missing_replicas =
+                        backlog.missing_replicas.map(|missing_replicas| missing_replicas + left)
                 });
                 self.needs_pass.fetch_or(was_full || left > 0, Ordering::Relaxed);
             }
@@ -87,11 +96,15 @@ impl Repair {
         loop {
             tokio::time::sleep(TICK).await;
             let now = Some(self.servers.topology());
-            let lacks_replicas = self.servers.missing_replicas() != Some(0) || self.needs_pass.load(Ordering::Relaxed);
-            if now != seen || passed_at.elapsed() >= if lacks_replicas { pause } else { PASS_EVERY } {
+            let lacks_replicas = self.servers.missing_replicas() != Some(0)
+                || self.needs_pass.load(Ordering::Relaxed);
+            if now != seen || passed_at.elapsed() >= if lacks_replicas { pause } else { PASS_EVERY }
+            {
                 self.needs_pass.store(false, Ordering::Relaxed);
                 match self.pass().await {
-                    Ok(counted_in) => pause = (counted_in * PAUSE_FACTOR).clamp(RETRY_AFTER, PASS_EVERY),
+                    Ok(counted_in) => {
+                        pause = (counted_in * PAUSE_FACTOR).clamp(RETRY_AFTER, PASS_EVERY)
+                    }
                     Err(error) => {
                         tracing::warn!(%error, "failed to compare content with other servers");
                         self.servers.backlog.send_modify(|backlog| backlog.missing_replicas = None);
@@ -102,7 +115,8 @@ impl Repair {
         }
     }
 
-    /// Compares and repairs all objects. Counts first, so that people see how much is to do. Returns the time that counting took.
+    /// Compares and repairs all objects. Counts first, so that people see how much is to do.
+    /// Returns the time that counting took.
     async fn pass(&self) -> Result<Duration> {
         let mut after = None;
         let (has_work, counted_in) = self.count().await?;
@@ -112,8 +126,9 @@ impl Repair {
         while let Some(page) = self.next_page(&mut after).await? {
             let (repaired, _) = self.repair(page).await;
             self.servers.backlog.send_modify(|backlog| {
-                backlog.missing_replicas =
-                    backlog.missing_replicas.map(|missing_replicas| missing_replicas.saturating_sub(repaired))
+                backlog.missing_replicas = backlog
+                    .missing_replicas
+                    .map(|missing_replicas| missing_replicas.saturating_sub(repaired))
             });
         }
         Ok(self.count().await?.1)
@@ -129,7 +144,8 @@ impl Repair {
         Ok(after.map(|_| page))
     }
 
-    /// Publishes the backlog. Returns whether anything can be done now, and the time that listing this disk took.
+    /// Publishes the backlog. Returns whether anything can be done now, and the time that listing
+    /// this disk took.
     async fn count(&self) -> Result<(bool, Duration)> {
         let topology = self.servers.topology();
         let (placement, id) = (&topology.placement, self.servers.peers.id());
@@ -141,8 +157,9 @@ impl Repair {
                 missing_replicas += u64::from(placement.missing(&holders) > 0);
                 // One other copy is not enough: its server may be leaving too.
                 last_copies += u64::from(placement.voters_among(&holders) < placement.quorum());
-                has_work =
-                    has_work || !placement.repairs(digest, &holders).is_empty() || placement.is_surplus(digest, &holders, id);
+                has_work = has_work
+                    || !placement.repairs(digest, &holders).is_empty()
+                    || placement.is_surplus(digest, &holders, id);
             }
             began = Instant::now();
         }
@@ -158,7 +175,8 @@ impl Repair {
         let digests = objects.iter().map(|stored| stored.digest).collect();
         let mut answers = self.servers.ask_each(self.servers.answering(), &HAS_EACH, digests);
         let here = BTreeSet::from([self.servers.peers.id()]);
-        let mut found: Vec<Copies> = objects.into_iter().map(|stored| Copies { stored, holders: here.clone() }).collect();
+        let mut found: Vec<Copies> =
+            objects.into_iter().map(|stored| Copies { stored, holders: here.clone() }).collect();
         while let Some((server, has_each)) = answers.next().await {
             for (copies, has) in found.iter_mut().zip(has_each.unwrap_or_default()) {
                 copies.holders.extend(has.then_some(server));
@@ -177,7 +195,9 @@ impl Repair {
             let settled = self.settle(&placement, &mut copies).await;
             (before, placement.missing(&copies.holders), settled)
         };
-        let mut outcomes = stream::iter(self.find_copies(objects).await).map(settle).buffer_unordered(COPIED_AT_ONCE);
+        let mut outcomes = stream::iter(self.find_copies(objects).await)
+            .map(settle)
+            .buffer_unordered(COPIED_AT_ONCE);
         while let Some((before, missing, settled)) = outcomes.next().await {
             repaired += u64::from(before > 0 && missing == 0);
             left += u64::from(missing > 0);

@@ -1,5 +1,6 @@
-//! The content store over the disks of all servers. It asks them at once and goes on with the first answers that suffice, so that a silent
-//! server delays nobody. Where copies belong is the model's to say.
+//! The content store over the disks of all servers. It asks them at once and goes on with the first
+//! answers that suffice, so that a silent server delays nobody. Where copies belong is the model's
+//! to say.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +13,8 @@ use futures::{FutureExt as _, StreamExt as _, future::BoxFuture};
 use tokio::sync::Semaphore;
 
 use super::{
-    ByteStream, ContentStore, Embedded, Level, Result, Scrubbed, ServerUsage, StoreError, Stored, UploadId, Usage, check_range,
+    ByteStream, ContentStore, Embedded, Level, Result, Scrubbed, ServerUsage, StoreError, Stored,
+    UploadId, Usage, check_range,
     protocol::{self, DELETE, Deleted, Deletion, LEASE, LIST, Part, SCRUB, STAT},
     repair::Repair,
     resuming::read_resuming,
@@ -22,9 +24,11 @@ use super::{
 use swell_model::{content::COPIES, digest::Digest, units::Millis};
 use swell_peers::Peers;
 
-/// Uploads and leases whose last requests go on after the answer. Beyond it they are dropped, and repair makes the copies.
+/// Uploads and leases whose last requests go on after the answer. Beyond it they are dropped, and
+/// repair makes the copies.
 const TRAILING_MAX: usize = 64;
-/// Reads from other servers at once: half of the streams of a connection, so that slow readers never keep copies from being made.
+/// Reads from other servers at once: half of the streams of a connection, so that slow readers
+/// never keep copies from being made.
 const REMOTE_READS_MAX: usize = 256;
 
 /// Three copies of each object on the servers' disks. Cheap to clone.
@@ -41,8 +45,14 @@ impl Replicated {
     pub fn new(disk: Embedded, peers: Peers, voters: Voters) -> Self {
         protocol::answer_copies(&peers, &disk);
         let servers = Servers::new(disk, peers, voters, "disks".to_owned());
-        let [trailing, remote_reads] = [TRAILING_MAX, REMOTE_READS_MAX].map(|count| Arc::new(Semaphore::new(count)));
-        Self { repair: Arc::new(Repair::new(Arc::clone(&servers))), servers, trailing, remote_reads }
+        let [trailing, remote_reads] =
+            [TRAILING_MAX, REMOTE_READS_MAX].map(|count| Arc::new(Semaphore::new(count)));
+        Self {
+            repair: Arc::new(Repair::new(Arc::clone(&servers))),
+            servers,
+            trailing,
+            remote_reads,
+        }
     }
 
     /// Watches the other servers, repairs, purges and looks for damage, until it is dropped.
@@ -65,7 +75,9 @@ impl Replicated {
         for (rank, candidate) in placement.ranked(stored.digest).into_iter().enumerate().rev() {
             match candidate.server {
                 server if server == id => {}
-                server if rank < COPIES && candidate.level < Level::High => copies.push(copy(server)),
+                server if rank < COPIES && candidate.level < Level::High => {
+                    copies.push(copy(server))
+                }
                 server => spares.push(server),
             }
         }
@@ -79,7 +91,8 @@ impl Replicated {
                 Some((_, Err(failure))) => failures.push(failure),
                 None => {
                     self.repair.note(stored);
-                    failures.push(format!("{} voting servers must have a copy", placement.quorum()));
+                    failures
+                        .push(format!("{} voting servers must have a copy", placement.quorum()));
                     return Err(StoreError::unavailable("store content", failures.join("; ")));
                 }
             }
@@ -103,19 +116,23 @@ impl Replicated {
         }
     }
 
-    /// Fails if a voter is among the servers that failed to answer: it may have the only copy of an object that nobody else has.
+    /// Fails if a voter is among the servers that failed to answer: it may have the only copy of an
+    /// object that nobody else has.
     fn check_absent(&self, failures: Vec<(u64, String)>) -> Result<()> {
         let voters = (self.servers.voters)();
         match failures.into_iter().find(|(server, _)| voters.contains(server)) {
             Some((_, failure)) => Err(StoreError::HolderSilent(failure)),
-            None if voters.is_empty() => Err(StoreError::unavailable("find content", "this server has not joined yet")),
+            None if voters.is_empty() => {
+                Err(StoreError::unavailable("find content", "this server has not joined yet"))
+            }
             None => Ok(()),
         }
     }
 
     /// Finds the first other server that says that it has an object.
     async fn locate(&self, digest: Digest) -> Result<Option<(u64, Stored)>> {
-        let (mut answers, mut failures) = (self.servers.ask_each(self.servers.peers.others(), &STAT, digest), Vec::new());
+        let (mut answers, mut failures) =
+            (self.servers.ask_each(self.servers.peers.others(), &STAT, digest), Vec::new());
         while let Some((server, answer)) = answers.next().await {
             match answer {
                 Ok(Some(stored)) => {
@@ -132,9 +149,16 @@ impl Replicated {
     async fn read_elsewhere(self, digest: Digest, range: Range<u64>) -> Result<ByteStream> {
         let (server, stored) = self.locate(digest).await?.ok_or(StoreError::NotFound(digest))?;
         check_range(stored, &range)?;
-        let busy = |_| StoreError::unavailable("read content", "too many reads from other servers are under way");
+        let busy = |_| {
+            StoreError::unavailable(
+                "read content",
+                "too many reads from other servers are under way",
+            )
+        };
         let place = Arc::clone(&self.remote_reads).try_acquire_owned().map_err(busy)?;
-        let bytes = protocol::read_from(&self.servers.peers, server, Part { digest, upload: None, range }).await?;
+        let bytes =
+            protocol::read_from(&self.servers.peers, server, Part { digest, upload: None, range })
+                .await?;
         Ok(Box::pin(bytes.map(move |chunk| {
             let _place = &place;
             chunk
@@ -154,7 +178,10 @@ impl Replicated {
         }
         let placement = self.servers.placement();
         if placement.voters_among(&silent) >= placement.quorum() {
-            return Err(StoreError::unavailable("delete content", format!("{} servers do not answer", silent.len())));
+            return Err(StoreError::unavailable(
+                "delete content",
+                format!("{} servers do not answer", silent.len()),
+            ));
         }
         Ok(outcome)
     }
@@ -169,11 +196,25 @@ impl ContentStore for Replicated {
     }
 
     fn put_unsynced(&self, content: ByteStream) -> BoxFuture<'_, Result<Stored>> {
-        Box::pin(async move { self.servers.disk.put_unsynced(content).await.inspect(|stored| self.repair.note(*stored)) })
+        Box::pin(async move {
+            self.servers
+                .disk
+                .put_unsynced(content)
+                .await
+                .inspect(|stored| self.repair.note(*stored))
+        })
     }
 
-    fn put_resumable(&self, upload: UploadId, offset: u64, rest: ByteStream, expected: Digest) -> BoxFuture<'_, Result<Stored>> {
-        Box::pin(async move { self.spread(self.servers.receive(upload, offset, rest, expected).await?).await })
+    fn put_resumable(
+        &self,
+        upload: UploadId,
+        offset: u64,
+        rest: ByteStream,
+        expected: Digest,
+    ) -> BoxFuture<'_, Result<Stored>> {
+        Box::pin(async move {
+            self.spread(self.servers.receive(upload, offset, rest, expected).await?).await
+        })
     }
 
     fn upload_offset(&self, upload: UploadId) -> BoxFuture<'_, Result<u64>> {
@@ -187,7 +228,11 @@ impl ContentStore for Replicated {
                 read => return read,
             };
             let store = self.clone();
-            match read_resuming(range, move |rest| store.clone().read_elsewhere(digest, rest).boxed()).await {
+            match read_resuming(range, move |rest| {
+                store.clone().read_elsewhere(digest, rest).boxed()
+            })
+            .await
+            {
                 Err(StoreError::NotFound(_)) => Err(here),
                 read => read,
             }
@@ -205,14 +250,18 @@ impl ContentStore for Replicated {
 
     fn lease(&self, digest: Digest) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async move {
-            let mut holders = BTreeSet::from_iter(self.servers.disk.lease(digest).await?.then_some(self.servers.peers.id()));
+            let mut holders = BTreeSet::from_iter(
+                self.servers.disk.lease(digest).await?.then_some(self.servers.peers.id()),
+            );
             let mut answers = self.servers.ask_each(self.servers.peers.others(), &LEASE, digest);
             let (placement, mut failures) = (self.servers.placement(), Vec::new());
             while placement.voters_among(&holders) < placement.quorum() {
                 match answers.next().await {
                     Some((server, Ok(is_leased))) => holders.extend(is_leased.then_some(server)),
                     Some((server, Err(failure))) => failures.push((server, failure)),
-                    None if holders.is_empty() => return self.check_absent(failures).map(|()| false),
+                    None if holders.is_empty() => {
+                        return self.check_absent(failures).map(|()| false);
+                    }
                     // Each disk guards its own copy, so one is enough to keep the object.
                     None => break,
                 }
@@ -229,9 +278,12 @@ impl ContentStore for Replicated {
     fn delete_unused(&self, digest: Digest, unused_for: Millis) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async move {
             // A lease on any server keeps all copies.
-            let mut outcome = self.delete_everywhere(Deletion { digest, unused_for, is_trial: true }).await?;
+            let mut outcome =
+                self.delete_everywhere(Deletion { digest, unused_for, is_trial: true }).await?;
             if outcome == Deleted::Done {
-                outcome = self.delete_everywhere(Deletion { digest, unused_for, is_trial: false }).await?;
+                outcome = self
+                    .delete_everywhere(Deletion { digest, unused_for, is_trial: false })
+                    .await?;
                 if matches!(outcome, Deleted::Leased { .. }) {
                     // It was leased in between. This restores the copies that went.
                     self.lease(digest).await?;
@@ -250,7 +302,9 @@ impl ContentStore for Replicated {
             let mut objects = self.servers.disk.list(after, limit).await?;
             let mut pages = self.servers.ask_each(self.servers.answering(), &LIST, (after, limit));
             while let Some((_, page)) = pages.next().await {
-                objects.extend(page.map_err(|failure| StoreError::unavailable("list content", failure))?);
+                objects.extend(
+                    page.map_err(|failure| StoreError::unavailable("list content", failure))?,
+                );
             }
             Ok(super::first_of(objects, limit))
         })

@@ -18,27 +18,31 @@ pub(super) async fn read_resuming(
     open: impl Fn(Range<u64>) -> BoxFuture<'static, Result<ByteStream>> + Send + Sync + 'static,
 ) -> Result<ByteStream> {
     let source = open(range.clone()).await?;
-    let chunks = stream::try_unfold((source, range, open), |(mut source, mut range, open)| async move {
-        let mut reopens = 0;
-        while !range.is_empty() {
-            let error = match tokio::time::timeout(STALL, source.try_next()).await {
-                Ok(Ok(Some(chunk))) if chunk.len() as u64 <= range.end - range.start => {
-                    range.start += chunk.len() as u64;
-                    return Ok(Some((chunk, (source, range, open))));
+    let chunks =
+        stream::try_unfold((source, range, open), |(mut source, mut range, open)| async move {
+            let mut reopens = 0;
+            while !range.is_empty() {
+                let error = match tokio::time::timeout(STALL, source.try_next()).await {
+                    Ok(Ok(Some(chunk))) if chunk.len() as u64 <= range.end - range.start => {
+                        range.start += chunk.len() as u64;
+                        return Ok(Some((chunk, (source, range, open))));
+                    }
+                    Ok(Ok(_)) => io::Error::other(
+                        "the source sent another number of bytes than it was asked for",
+                    ),
+                    Ok(Err(error)) => error,
+                    Err(elapsed) => elapsed.into(),
+                };
+                if reopens == REOPENS_MAX {
+                    return Err(error);
                 }
-                Ok(Ok(_)) => io::Error::other("the source sent another number of bytes than it was asked for"),
-                Ok(Err(error)) => error,
-                Err(elapsed) => elapsed.into(),
-            };
-            if reopens == REOPENS_MAX {
-                return Err(error);
+                reopens += 1;
+                source = open(range.clone()).await.map_err(io::Error::other)?;
             }
-            reopens += 1;
-            source = open(range.clone()).await.map_err(io::Error::other)?;
-        }
-        // A stream of HTTP that is dropped before its end is reset, and takes its connection along in HTTP/1.
-        drop(tokio::time::timeout(STALL, source.next()).await);
-        Ok(None)
-    });
+            // A stream of HTTP that is dropped before its end is reset, and takes its connection
+            // along in HTTP/1.
+            drop(tokio::time::timeout(STALL, source.next()).await);
+            Ok(None)
+        });
     Ok(chunks.boxed())
 }

@@ -1,9 +1,12 @@
-//! The content store in an S3 bucket. An object is received and checked on this server's disk, then moved to the bucket.
+//! The content store in an S3 bucket. An object is received and checked on this server's disk, then
+//! moved to the bucket.
 //!
-//! S3 changes no two keys at once. So a user writes the lease and then looks for the object, and a deletion moves the object aside and then
-//! looks at the lease again: one of them sees the other and restores it. The purge does so for a server that died in between.
+//! S3 changes no two keys at once. So a user writes the lease and then looks for the object, and a
+//! deletion moves the object aside and then looks at the lease again: one of them sees the other
+//! and restores it. The purge does so for a server that died in between.
 //!
-//! A cluster knows only its own content, so it deletes nothing while another one uses the prefix, such as one that was restored for a trial.
+//! A cluster knows only its own content, so it deletes nothing while another one uses the prefix,
+//! such as one that was restored for a trial.
 
 use std::{collections::BTreeMap, convert::Infallible, ops::Range, sync::Arc, time::Duration};
 
@@ -12,7 +15,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    ByteStream, ContentStore, Embedded, LISTED_MAX, Level, Result, Scrubbed, ServerUsage, StoreError, Stored, UploadId, Usage,
+    ByteStream, ContentStore, Embedded, LISTED_MAX, Level, Result, Scrubbed, ServerUsage,
+    StoreError, Stored, UploadId, Usage,
     bucket::{Bucket, Source},
     check_range,
     resuming::read_resuming,
@@ -49,8 +53,9 @@ pub struct S3Store {
 }
 
 impl S3Store {
-    /// Sends no request, so a server starts while the bucket is away. [`Self::maintain`] must run beside it. `cluster` is the same for
-    /// all servers of one generation of a cluster, and for no others.
+    /// Sends no request, so a server starts while the bucket is away. [`Self::maintain`] must run
+    /// beside it. `cluster` is the same for all servers of one generation of a cluster, and for no
+    /// others.
     ///
     /// # Errors
     /// When the settings or the file of credentials are wrong.
@@ -62,7 +67,12 @@ impl S3Store {
         voters: Voters,
     ) -> Result<Self, S3SettingsError> {
         let bucket = Arc::new(Bucket::new(settings)?);
-        Ok(Self { servers: Servers::new(disk, peers, voters, settings.location()), bucket, turns: Arc::default(), cluster })
+        Ok(Self {
+            servers: Servers::new(disk, peers, voters, settings.location()),
+            bucket,
+            turns: Arc::default(),
+            cluster,
+        })
     }
 
     /// Watches the other servers, moves what is on the disk, and purges, until it is dropped.
@@ -79,9 +89,12 @@ impl S3Store {
         let mut backlog = self.servers.backlog.subscribe();
         loop {
             sleep(TICK).await;
-            // The level is known once a quorum uses this bucket. A server that alone was given it keeps its copies.
-            // One that is leaving no longer counts for that quorum, and must still hand over.
-            if (self.level().is_none() && !self.servers.is_leaving()) || self.servers.check_agreement().is_err() {
+            // The level is known once a quorum uses this bucket. A server that alone was given it
+            // keeps its copies. One that is leaving no longer counts for that quorum, and must
+            // still hand over.
+            if (self.level().is_none() && !self.servers.is_leaving())
+                || self.servers.check_agreement().is_err()
+            {
                 continue;
             }
             if let Err(error) = self.move_all().await {
@@ -92,23 +105,28 @@ impl S3Store {
         }
     }
 
-    /// Moves the objects of failed uploads, of a restored backup, and from before the cluster had a bucket.
-    /// One that fails is left for the next call.
+    /// Moves the objects of failed uploads, of a restored backup, and from before the cluster had a
+    /// bucket. One that fails is left for the next call.
     async fn move_all(&self) -> Result<()> {
         let (disk, mut last_failed) = (&self.servers.disk, None);
         loop {
             let page = disk.list(None, PAGE).await?;
             let counted = disk.usage().await?.totals.map_or(0, |totals| totals.objects);
-            let left = Some(if page.len() < PAGE { page.len() as u64 } else { counted.max(PAGE as u64) });
-            self.servers.backlog.send_modify(|backlog| (backlog.missing_replicas, backlog.last_copies) = (left, left));
-            let page = if last_failed.is_some() { disk.list(last_failed, PAGE).await? } else { page };
+            let left =
+                Some(if page.len() < PAGE { page.len() as u64 } else { counted.max(PAGE as u64) });
+            self.servers.backlog.send_modify(|backlog| {
+                (backlog.missing_replicas, backlog.last_copies) = (left, left)
+            });
+            let page =
+                if last_failed.is_some() { disk.list(last_failed, PAGE).await? } else { page };
             if page.is_empty() {
                 return Ok(());
             }
             for Stored { digest, .. } in page {
                 if let Err(error) = self.move_leftover(digest).await {
                     tracing::warn!(%digest, %error, "failed to move an object to the bucket");
-                    // What would fail for all objects ends the call: each attempt reads a whole one.
+                    // What would fail for all objects ends the call: each attempt reads a whole
+                    // one.
                     self.servers.check_agreement()?;
                     self.bucket.now().await?;
                     last_failed = Some(digest);
@@ -130,7 +148,8 @@ impl S3Store {
         let _turn = self.turns.take(digest).await;
         self.bucket.touch(LEASES, digest).await?;
         // Whoever had the turn before may have moved it.
-        if disk.stat(digest).await?.is_some() || self.bucket.head(OBJECTS, digest).await?.is_none() {
+        if disk.stat(digest).await?.is_some() || self.bucket.head(OBJECTS, digest).await?.is_none()
+        {
             self.bucket.write(OBJECTS, stored, Source::Disk(disk.clone())).await?;
             disk.discard(digest).await?;
         }
@@ -146,8 +165,8 @@ impl S3Store {
         }
     }
 
-    /// Says that this cluster uses the prefix, removes deleted objects whose time is over, and restores those that were leased while they
-    /// were deleted.
+    /// Says that this cluster uses the prefix, removes deleted objects whose time is over, and
+    /// restores those that were leased while they were deleted.
     pub(super) async fn purge(&self) -> Result<()> {
         self.bucket.touch(CLUSTERS, self.cluster).await?;
         let (now, options, mut after) = (self.bucket.now().await?, self.servers.disk.options, None);
@@ -158,7 +177,8 @@ impl S3Store {
             }
             for (digest, deleted) in page {
                 after = Some(digest);
-                let is_leased = self.leased_at(digest).await? + options.lease.as_duration() > deleted.written_at;
+                let is_leased = self.leased_at(digest).await? + options.lease.as_duration()
+                    > deleted.written_at;
                 if is_leased {
                     self.restore(digest).await?;
                 }
@@ -175,9 +195,11 @@ impl S3Store {
     /// Fails while another cluster uses the prefix. `now` is the bucket's time.
     async fn check_unshared(&self, now: Duration) -> Result<()> {
         let clusters = self.bucket.list(CLUSTERS, None, PAGE).await?;
-        if clusters.iter().any(|(cluster, head)| *cluster != self.cluster && head.written_at + SHARED_FOR > now) {
-            let cause =
-                "another cluster, or this one before a restore, has used the prefix within a day; give each a prefix of its own";
+        if clusters
+            .iter()
+            .any(|(cluster, head)| *cluster != self.cluster && head.written_at + SHARED_FOR > now)
+        {
+            let cause = "another cluster, or this one before a restore, has used the prefix within a day; give each a prefix of its own";
             return Err(StoreError::unavailable("delete from the bucket", cause));
         }
         Ok(())
@@ -219,15 +241,25 @@ impl S3Store {
 
 impl ContentStore for S3Store {
     fn put(&self, content: ByteStream, expected: Option<Digest>) -> BoxFuture<'_, Result<Stored>> {
-        Box::pin(async move { self.move_to_bucket(self.servers.disk.put(content, expected).await?).await })
+        Box::pin(async move {
+            self.move_to_bucket(self.servers.disk.put(content, expected).await?).await
+        })
     }
 
     fn put_unsynced(&self, content: ByteStream) -> BoxFuture<'_, Result<Stored>> {
         self.put(content, None)
     }
 
-    fn put_resumable(&self, upload: UploadId, offset: u64, rest: ByteStream, expected: Digest) -> BoxFuture<'_, Result<Stored>> {
-        Box::pin(async move { self.move_to_bucket(self.servers.receive(upload, offset, rest, expected).await?).await })
+    fn put_resumable(
+        &self,
+        upload: UploadId,
+        offset: u64,
+        rest: ByteStream,
+        expected: Digest,
+    ) -> BoxFuture<'_, Result<Stored>> {
+        Box::pin(async move {
+            self.move_to_bucket(self.servers.receive(upload, offset, rest, expected).await?).await
+        })
     }
 
     fn upload_offset(&self, upload: UploadId) -> BoxFuture<'_, Result<u64>> {
@@ -280,7 +312,11 @@ impl ContentStore for S3Store {
             let Some(object) = self.bucket.head(OBJECTS, digest).await? else { return Ok(false) };
             let (now, options) = (self.bucket.now().await?, self.servers.disk.options);
             let check = |leased_at: Duration| {
-                options.check_unused(digest, now.saturating_sub(leased_at.max(object.written_at)), unused_for)
+                options.check_unused(
+                    digest,
+                    now.saturating_sub(leased_at.max(object.written_at)),
+                    unused_for,
+                )
             };
             check(self.leased_at(digest).await?)?;
             self.check_unshared(now).await?;
@@ -298,17 +334,24 @@ impl ContentStore for S3Store {
             // The disk first, so that an object that is moved meanwhile is in one of the two.
             let mut objects = self.servers.disk.list(after, limit).await?;
             let moved = self.bucket.list(OBJECTS, after, limit.min(LISTED_MAX)).await?;
-            objects.extend(moved.into_iter().map(|(digest, head)| Stored { digest, size: head.size }));
+            objects
+                .extend(moved.into_iter().map(|(digest, head)| Stored { digest, size: head.size }));
             Ok(super::first_of(objects, limit))
         })
     }
 
     fn scrub(&self, digest: Digest) -> BoxFuture<'_, Result<Scrubbed>> {
         Box::pin(async move {
-            let Some(stored) = self.find(OBJECTS, digest).await? else { return self.servers.disk.scrub(digest).await };
+            let Some(stored) = self.find(OBJECTS, digest).await? else {
+                return self.servers.disk.scrub(digest).await;
+            };
             let leased_at = self.leased_at(digest).await?;
             let (mut chunks, mut hash) = (self.read(digest, 0..stored.size).await?, Sha256::new());
-            while let Some(chunk) = chunks.try_next().await.map_err(|error| StoreError::unavailable("check content", error))? {
+            while let Some(chunk) = chunks
+                .try_next()
+                .await
+                .map_err(|error| StoreError::unavailable("check content", error))?
+            {
                 hash.update(&chunk);
             }
             let found = Digest(hash.finalize().into());
@@ -316,7 +359,10 @@ impl ContentStore for S3Store {
                 return Ok(Scrubbed::Intact);
             }
             if self.leased_at(digest).await? != leased_at {
-                return Err(StoreError::unavailable("check content", "it may have been replaced while it was read"));
+                return Err(StoreError::unavailable(
+                    "check content",
+                    "it may have been replaced while it was read",
+                ));
             }
             self.set_aside(stored, CORRUPT).await?;
             tracing::error!(%digest, %found, "damaged content set aside in the bucket");

@@ -1,12 +1,14 @@
-//! The table `[content.s3]` of a server's file, and the client that it describes. Knows nothing of objects.
+//! The table `[content.s3]` of a server's file, and the client that it describes. Knows nothing of
+//! objects.
 
 use std::{io, path::PathBuf, time::Duration};
 
 use aws_sdk_s3::{
     Client, Config,
     config::{
-        BehaviorVersion, Credentials, Region, RequestChecksumCalculation, ResponseChecksumValidation,
-        StalledStreamProtectionConfig, retry::RetryConfig, timeout::TimeoutConfig,
+        BehaviorVersion, Credentials, Region, RequestChecksumCalculation,
+        ResponseChecksumValidation, StalledStreamProtectionConfig, retry::RetryConfig,
+        timeout::TimeoutConfig,
     },
 };
 use serde::Deserialize;
@@ -47,22 +49,38 @@ pub enum S3SettingsError {
 impl S3Settings {
     /// The address of the content, without a secret.
     pub fn location(&self) -> String {
-        format!("{}/{}/{}", self.endpoint.as_deref().map_or("s3:/", |url| url.trim_end_matches('/')), self.bucket, self.root())
+        format!(
+            "{}/{}/{}",
+            self.endpoint.as_deref().map_or("s3:/", |url| url.trim_end_matches('/')),
+            self.bucket,
+            self.root()
+        )
     }
 
     /// The beginning of all keys: empty, or ending in a slash.
     pub(super) fn root(&self) -> String {
-        self.prefix.split('/').filter(|part| !part.is_empty()).flat_map(|part| [part, "/"]).collect()
+        self.prefix
+            .split('/')
+            .filter(|part| !part.is_empty())
+            .flat_map(|part| [part, "/"])
+            .collect()
     }
 
     fn check(&self) -> Result<(), S3SettingsError> {
         // Keys then need no escaping as the source of a copy.
-        let is_plain =
-            |name: &str| !name.starts_with('.') && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-        let is_url =
-            |url: &str| !url.contains('@') && reqwest::Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+        let is_plain = |name: &str| {
+            !name.starts_with('.')
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        };
+        let is_url = |url: &str| {
+            !url.contains('@')
+                && reqwest::Url::parse(url)
+                    .is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
+        };
         let (key, expected) = match () {
-            () if self.bucket.is_empty() || !is_plain(&self.bucket) => ("bucket", "only its name, such as `swell`"),
+            () if self.bucket.is_empty() || !is_plain(&self.bucket) => {
+                ("bucket", "only its name, such as `swell`")
+            }
             () if !self.prefix.split('/').all(is_plain) => {
                 ("prefix", "letters, digits and `- _ . /`, such as `clusters/production`")
             }
@@ -76,15 +94,25 @@ impl S3Settings {
 
     fn credentials(&self) -> Result<Credentials, S3SettingsError> {
         let path = &self.credentials_file;
-        let text = std::fs::read_to_string(path).map_err(|source| S3SettingsError::Unreadable { path: path.clone(), source })?;
+        let text = std::fs::read_to_string(path)
+            .map_err(|source| S3SettingsError::Unreadable { path: path.clone(), source })?;
         let value = |key: &'static str| {
-            let mut lines = text.lines().filter_map(|line| line.split_once('=')).filter(|(name, _)| name.trim() == key);
+            let mut lines = text
+                .lines()
+                .filter_map(|line| line.split_once('='))
+                .filter(|(name, _)| name.trim() == key);
             match (lines.next(), lines.next()) {
                 (Some((_, value)), None) => Ok(value.trim().trim_matches('"').to_owned()),
                 _ => Err(S3SettingsError::Credentials { path: path.clone(), key }),
             }
         };
-        Ok(Credentials::new(value("aws_access_key_id")?, value("aws_secret_access_key")?, None, None, "file"))
+        Ok(Credentials::new(
+            value("aws_access_key_id")?,
+            value("aws_secret_access_key")?,
+            None,
+            None,
+            "file",
+        ))
     }
 
     pub(super) fn client(&self) -> Result<Client, S3SettingsError> {
@@ -93,13 +121,21 @@ impl S3Settings {
             .behavior_version(BehaviorVersion::latest())
             .region(Region::new(self.region.clone().unwrap_or_else(|| "us-east-1".to_owned())))
             .credentials_provider(self.credentials()?)
-            // Other servers than Amazon's refuse the default checksums (aws-sdk-rust#1240). The signature covers each body's SHA-256.
+            // Other servers than Amazon's refuse the default checksums (aws-sdk-rust#1240). The
+            // signature covers each body's SHA-256.
             .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
             .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
             .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
-            .retry_config(RetryConfig::standard().with_max_attempts(ATTEMPTS_MAX).with_initial_backoff(RETRY_FIRST_AFTER))
+            .retry_config(
+                RetryConfig::standard()
+                    .with_max_attempts(ATTEMPTS_MAX)
+                    .with_initial_backoff(RETRY_FIRST_AFTER),
+            )
             .timeout_config(
-                TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).operation_attempt_timeout(ATTEMPT_TIMEOUT).build(),
+                TimeoutConfig::builder()
+                    .connect_timeout(CONNECT_TIMEOUT)
+                    .operation_attempt_timeout(ATTEMPT_TIMEOUT)
+                    .build(),
             );
         if let Some(endpoint) = &self.endpoint {
             config = config.endpoint_url(endpoint.trim_end_matches('/')).force_path_style(true);

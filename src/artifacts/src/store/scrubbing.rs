@@ -1,5 +1,5 @@
-//! Checks what is stored against its digests, a little at a time. Bytes rot on disks, and the artifact of an older release is read only when a
-//! rollback needs it.
+//! Checks what is stored against its digests, a little at a time. Bytes rot on disks, and the
+//! artifact of an older release is read only when a rollback needs it.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -19,7 +19,8 @@ const PURGES_PER_ROUND: u64 = 30 * 24 * 3600 / PURGE_EVERY.as_secs();
 const SCRUBBED_BYTES_MIN: u64 = 256 << 20;
 const SCRUBBED_BYTES_MAX: u64 = 4 << 30;
 
-/// The file in the store's folder that names the object that was checked last. Empty between two rounds.
+/// The file in the store's folder that names the object that was checked last. Empty between two
+/// rounds.
 const CURSOR_FILE: &str = "scrub-cursor";
 
 /// Objects that are listed at once.
@@ -48,7 +49,8 @@ pub(super) async fn maintain(disk: &Embedded) -> Infallible {
 }
 
 pub(super) fn bytes_per_purge(Totals { bytes, objects }: Totals) -> u64 {
-    ((bytes + objects * OBJECT_BYTES_MIN) / PURGES_PER_ROUND).clamp(SCRUBBED_BYTES_MIN, SCRUBBED_BYTES_MAX)
+    ((bytes + objects * OBJECT_BYTES_MIN) / PURGES_PER_ROUND)
+        .clamp(SCRUBBED_BYTES_MIN, SCRUBBED_BYTES_MAX)
 }
 
 /// A file that is missing or damaged begins a new round.
@@ -69,12 +71,17 @@ pub(super) async fn advance(disk: &Embedded, cursor: Option<Digest>, bytes: u64)
     cursor
 }
 
-/// Checks the objects after `after`, in the order of their digests, until about `bytes` were read. Damaged ones are set aside, as
-/// [`ContentStore::scrub`] does. Returns the last one that was checked; `None` at the end of the store.
+/// Checks the objects after `after`, in the order of their digests, until about `bytes` were read.
+/// Damaged ones are set aside, as [`ContentStore::scrub`] does. Returns the last one that was
+/// checked; `None` at the end of the store.
 ///
 /// # Errors
 /// When the store cannot be listed.
-pub(super) async fn scrub_next(store: &dyn ContentStore, mut after: Option<Digest>, bytes: u64) -> Result<Option<Digest>> {
+pub(super) async fn scrub_next(
+    store: &dyn ContentStore,
+    mut after: Option<Digest>,
+    bytes: u64,
+) -> Result<Option<Digest>> {
     let mut read = 0;
     loop {
         let objects = store.list(after, PAGE).await?;

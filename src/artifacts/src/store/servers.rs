@@ -1,4 +1,5 @@
-//! The servers as a content store knows them: their reports, their unfinished uploads, and their leaving. The same for disks and buckets.
+//! The servers as a content store knows them: their reports, their unfinished uploads, and their
+//! leaving. The same for disks and buckets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{sync::watch, time::sleep};
 
 use super::{
-    ByteStream, ContentStore as _, Embedded, Level, Result, ServerUsage, StoreError, Stored, UploadId, Usage,
+    ByteStream, ContentStore as _, Embedded, Level, Result, ServerUsage, StoreError, Stored,
+    UploadId, Usage,
     protocol::{self, Part, Request, UPLOAD_OFFSET, ask},
 };
 use swell_model::{
@@ -30,8 +32,10 @@ const LEAVING_FOR: Duration = Duration::from_secs(600);
 /// Time for which one request waits for the hand-over.
 const HAND_OVER_WAIT: Duration = Duration::from_secs(5);
 
-const REPORT: Request<(), Report> = Method::new("content/report", Channel::Calls).timeout(Duration::from_secs(3));
-const HAND_OVER: Request<(), ()> = Method::new("content/hand-over", Channel::Calls).timeout(HAND_OVER_WAIT.saturating_mul(2));
+const REPORT: Request<(), Report> =
+    Method::new("content/report", Channel::Calls).timeout(Duration::from_secs(3));
+const HAND_OVER: Request<(), ()> =
+    Method::new("content/hand-over", Channel::Calls).timeout(HAND_OVER_WAIT.saturating_mul(2));
 
 /// Returns the ids of the servers that vote, as this server knows them now.
 pub type Voters = Box<dyn Fn() -> BTreeSet<u64> + Send + Sync>;
@@ -67,7 +71,8 @@ pub(super) struct Backlog {
     pub missing_replicas: Option<u64>,
     /// The servers when that count began; `None` with a bucket, whose debt does not depend on them.
     pub counted_for: Option<Topology>,
-    /// Objects that have no quorum without this server; `None` from when it is asked to hand over until they are counted.
+    /// Objects that have no quorum without this server; `None` from when it is asked to hand over
+    /// until they are counted.
     pub last_copies: Option<u64>,
     leaving_until: Option<Instant>,
 }
@@ -87,8 +92,14 @@ impl Servers {
     /// Begins to answer the other servers.
     pub fn new(disk: Embedded, peers: Peers, voters: Voters, store: String) -> Arc<Self> {
         protocol::answer_reads(&peers, &disk);
-        let servers =
-            Arc::new(Self { disk, peers, voters, store, backlog: watch::Sender::default(), contacts: Mutex::default() });
+        let servers = Arc::new(Self {
+            disk,
+            peers,
+            voters,
+            store,
+            backlog: watch::Sender::default(),
+            contacts: Mutex::default(),
+        });
         let (reporting, leaving) = (Arc::clone(&servers), Arc::clone(&servers));
         servers.peers.answer(&REPORT, move |_, ()| Arc::clone(&reporting).report());
         servers.peers.answer(&HAND_OVER, move |_, ()| Arc::clone(&leaving).leave());
@@ -109,7 +120,10 @@ impl Servers {
 
     async fn report(self: Arc<Self>) -> Result<Report, String> {
         let usage = self.usage().await.map_err(|error| error.to_string())?;
-        Ok(Report { content: ServerUsage { store: self.store.clone(), usage }, incarnation: self.disk.incarnation() })
+        Ok(Report {
+            content: ServerUsage { store: self.store.clone(), usage },
+            incarnation: self.disk.incarnation(),
+        })
     }
 
     /// Keeps the reports fresh.
@@ -143,7 +157,12 @@ impl Servers {
     }
 
     /// Sends the same request to each of `servers`.
-    pub fn ask_each<Q, A>(&self, servers: Vec<u64>, method: &'static Request<Q, A>, request: Q) -> Answers<A>
+    pub fn ask_each<Q, A>(
+        &self,
+        servers: Vec<u64>,
+        method: &'static Request<Q, A>,
+        request: Q,
+    ) -> Answers<A>
     where
         Q: Serialize + Clone + Send + Sync + 'static,
         A: DeserializeOwned + Send + 'static,
@@ -162,12 +181,14 @@ impl Servers {
         others
     }
 
-    /// The servers that keep copies. One that is leaving does not count itself, unless it is the last voter.
+    /// The servers that keep copies. One that is leaving does not count itself, unless it is the
+    /// last voter.
     pub fn placement(&self) -> Placement {
         self.placement_of(!self.is_leaving())
     }
 
-    /// How full the cluster's store is. A server that is leaving still counts: its removal may be refused.
+    /// How full the cluster's store is. A server that is leaving still counts: its removal may be
+    /// refused.
     pub fn level(&self) -> Option<Level> {
         self.placement_of(true).level()
     }
@@ -183,7 +204,9 @@ impl Servers {
                 Some(Contact::Answered(Report { content, .. })) if content.store == self.store => {
                     (Reach::Answering, content.usage.level)
                 }
-                Some(Contact::SilentSince(since)) if since.elapsed() < LOST_AFTER => (Reach::Silent, Level::Normal),
+                Some(Contact::SilentSince(since)) if since.elapsed() < LOST_AFTER => {
+                    (Reach::Silent, Level::Normal)
+                }
                 Some(_) => (Reach::Lost, Level::Normal),
                 None => (Reach::Silent, Level::Normal),
             };
@@ -198,12 +221,14 @@ impl Servers {
         Topology { placement: self.placement_of(!is_leaving), is_leaving, incarnations }
     }
 
-    /// As in [`Usage::debt`]. People take a server away on a zero, so that holds only for the servers that it was counted for. Any other
-    /// figure stays until the next count, so that a server that comes and goes does not hide it.
+    /// As in [`Usage::debt`]. People take a server away on a zero, so that holds only for the
+    /// servers that it was counted for. Any other figure stays until the next count, so that a
+    /// server that comes and goes does not hide it.
     pub fn missing_replicas(&self) -> Option<u64> {
         let topology = self.topology();
         let backlog = self.backlog.borrow();
-        let is_current = backlog.counted_for.as_ref().is_none_or(|counted_for| *counted_for == topology);
+        let is_current =
+            backlog.counted_for.as_ref().is_none_or(|counted_for| *counted_for == topology);
         backlog.missing_replicas.filter(|missing_replicas| *missing_replicas > 0 || is_current)
     }
 
@@ -216,14 +241,17 @@ impl Servers {
         Ok(Usage { missing_replicas: self.missing_replicas(), ..usage })
     }
 
-    /// Fails while half of the voters keep content elsewhere: they would not find what this server stores.
+    /// Fails while half of the voters keep content elsewhere: they would not find what this server
+    /// stores.
     pub fn check_agreement(&self) -> Result<()> {
         let (voters, mut dissent) = ((self.voters)(), self.usage_by_server());
         dissent.retain(|server, content| voters.contains(server) && content.store != self.store);
         match dissent.first_key_value() {
             Some((server, ServerUsage { store, .. })) if 2 * dissent.len() >= voters.len() => {
-                let cause =
-                    format!("this server uses {} and server {server} uses {store}; give all the same `[content.s3]`", self.store);
+                let cause = format!(
+                    "this server uses {} and server {server} uses {store}; give all the same `[content.s3]`",
+                    self.store
+                );
                 Err(StoreError::unavailable("use the content store", cause))
             }
             _ => Ok(()),
@@ -241,7 +269,13 @@ impl Servers {
     }
 
     /// Finishes an upload on this disk, with its beginning from the server that has it.
-    pub async fn receive(&self, upload: UploadId, offset: u64, rest: ByteStream, digest: Digest) -> Result<Stored> {
+    pub async fn receive(
+        &self,
+        upload: UploadId,
+        offset: u64,
+        rest: ByteStream,
+        digest: Digest,
+    ) -> Result<Stored> {
         self.check_agreement()?;
         if offset == 0 || self.disk.upload_offset(upload.clone()).await? >= offset {
             return self.disk.put_resumable(upload, offset, rest, digest).await;
@@ -278,11 +312,19 @@ impl Servers {
             backlog.last_copies = backlog.last_copies.filter(|_| was_leaving);
         });
         let mut backlog = self.backlog.subscribe();
-        drop(tokio::time::timeout(HAND_OVER_WAIT, backlog.wait_for(|backlog| backlog.last_copies == Some(0))).await);
+        drop(
+            tokio::time::timeout(
+                HAND_OVER_WAIT,
+                backlog.wait_for(|backlog| backlog.last_copies == Some(0)),
+            )
+            .await,
+        );
         let last_copies = backlog.borrow().last_copies;
         match last_copies {
             Some(0) => Ok(()),
-            Some(count) => Err(format!("{count} objects have too few other copies; copying goes on while the others have space")),
+            Some(count) => Err(format!(
+                "{count} objects have too few other copies; copying goes on while the others have space"
+            )),
             None => Err("its objects are still being compared with the other copies".to_owned()),
         }
     }

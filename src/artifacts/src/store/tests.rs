@@ -1,4 +1,5 @@
-//! The embedded store as its users see it: what was acknowledged is there, nothing half-written ever is.
+//! The embedded store as its users see it: what was acknowledged is there, nothing half-written
+//! ever is.
 
 mod contract;
 mod replicated;
@@ -30,7 +31,9 @@ async fn store(dir: &Path) -> Embedded {
 
 /// Objects may be deleted at once.
 async fn unleased(dir: &Path) -> Embedded {
-    Embedded::open(dir, EmbeddedOptions { lease: Millis(0), ..EmbeddedOptions::default() }).await.unwrap()
+    Embedded::open(dir, EmbeddedOptions { lease: Millis(0), ..EmbeddedOptions::default() })
+        .await
+        .unwrap()
 }
 
 async fn read(store: &dyn ContentStore, digest: Digest, range: Range<u64>) -> Result<Vec<u8>> {
@@ -70,14 +73,22 @@ async fn object_survives_restart() {
     let dir = tempfile::tempdir().unwrap();
     let content = testing::noise(3_000_000);
     let digest = Digest::of(&content);
-    let chunks: Vec<_> = content.chunks(70_001).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
-    let stored = store(dir.path()).await.put(futures::stream::iter(chunks).boxed(), Some(digest)).await.unwrap();
+    let chunks: Vec<_> =
+        content.chunks(70_001).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
+    let stored = store(dir.path())
+        .await
+        .put(futures::stream::iter(chunks).boxed(), Some(digest))
+        .await
+        .unwrap();
     assert_eq!(stored, Stored { digest, size: 3_000_000 });
 
     let again: Arc<dyn ContentStore> = Arc::new(store(dir.path()).await);
     assert_eq!(again.stat(digest).await.unwrap(), Some(stored));
     assert_eq!(read(&*again, digest, 0..3_000_000).await.unwrap(), content);
-    assert_eq!(read(&*again, digest, 999_999..1_000_003).await.unwrap(), content[999_999..1_000_003]);
+    assert_eq!(
+        read(&*again, digest, 999_999..1_000_003).await.unwrap(),
+        content[999_999..1_000_003]
+    );
     assert_eq!(read(&*again, digest, 7..7).await.unwrap(), b"");
     assert!(matches!(read(&*again, digest, 0..3_000_001).await, Err(StoreError::Range { .. })));
     assert!(matches!(read(&*again, Digest::of(b"?"), 0..1).await, Err(StoreError::NotFound(_))));
@@ -108,7 +119,9 @@ async fn incomplete_object_is_never_visible() {
 async fn unsynced_content_is_stored_and_never_replaces_what_is_there() {
     let dir = tempfile::tempdir().unwrap();
     let store = store(dir.path()).await;
-    let file = |digest: Digest| dir.path().join("objects").join(&digest.hex()[..2]).join(&digest.hex()[2..]);
+    let file = |digest: Digest| {
+        dir.path().join("objects").join(&digest.hex()[..2]).join(&digest.hex()[2..])
+    };
     let inode = |digest| std::os::unix::fs::MetadataExt::ino(&fs::metadata(file(digest)).unwrap());
     let synced = store.put(stream_of("manifest"), None).await.unwrap();
     let before = inode(synced.digest);
@@ -124,7 +137,11 @@ async fn unsynced_content_is_stored_and_never_replaces_what_is_there() {
 async fn silent_sender_times_out() {
     let dir = tempfile::tempdir().unwrap();
     let options = EmbeddedOptions { stall: Millis(20), ..EmbeddedOptions::default() };
-    let silent = Embedded::open(dir.path(), options).await.unwrap().put(futures::stream::pending().boxed(), None).await;
+    let silent = Embedded::open(dir.path(), options)
+        .await
+        .unwrap()
+        .put(futures::stream::pending().boxed(), None)
+        .await;
     assert!(matches!(silent, Err(StoreError::Stalled(_))));
 }
 
@@ -143,7 +160,14 @@ async fn leftovers_of_a_crash_are_removed() {
     assert_eq!(store.upload_offset("old".parse().unwrap()).await.unwrap(), 0);
     assert_eq!(files_in(&partial), 1);
     // Between the rename and the answer: the object is there, and putting it again is fine.
-    fs::write(dir.path().join("objects").join(&Digest::of(b"x").hex()[..2]).join(&Digest::of(b"x").hex()[2..]), "x").unwrap();
+    fs::write(
+        dir.path()
+            .join("objects")
+            .join(&Digest::of(b"x").hex()[..2])
+            .join(&Digest::of(b"x").hex()[2..]),
+        "x",
+    )
+    .unwrap();
     assert_eq!(store.put(stream_of("x"), Some(Digest::of(b"x"))).await.unwrap().size, 1);
     assert_eq!(store.list(None, 10).await.unwrap().len(), 1);
 }
@@ -168,19 +192,31 @@ async fn upload_resumes() {
     let upload: UploadId = digest.hex().parse().unwrap();
     let first = store(dir.path()).await;
     assert_eq!(first.upload_offset(upload.clone()).await.unwrap(), 0);
-    assert!(first.put_resumable(upload.clone(), 0, broken_after(content[..1_200_000].to_vec()), digest).await.is_err());
+    assert!(
+        first
+            .put_resumable(upload.clone(), 0, broken_after(content[..1_200_000].to_vec()), digest)
+            .await
+            .is_err()
+    );
     drop(first);
 
     let store = store(dir.path()).await;
     let have = store.upload_offset(upload.clone()).await.unwrap();
     assert_eq!(have, 1_200_000);
-    let error = store.put_resumable(upload.clone(), have + 5, stream_of("x"), digest).await.unwrap_err();
+    let error =
+        store.put_resumable(upload.clone(), have + 5, stream_of("x"), digest).await.unwrap_err();
     assert!(matches!(error, StoreError::Offset { have: 1_200_000, given: 1_200_005, .. }));
-    let stored = store.put_resumable(upload.clone(), 1_100_000, stream_of(content[1_100_000..].to_vec()), digest).await.unwrap();
+    let stored = store
+        .put_resumable(upload.clone(), 1_100_000, stream_of(content[1_100_000..].to_vec()), digest)
+        .await
+        .unwrap();
     assert_eq!(stored, Stored { digest, size: 2_500_000 });
     assert_eq!(store.scrub(digest).await.unwrap(), Scrubbed::Intact);
 
-    assert!(matches!(store.put_resumable(upload.clone(), 0, stream_of("wrong"), digest).await, Err(StoreError::Mismatch { .. })));
+    assert!(matches!(
+        store.put_resumable(upload.clone(), 0, stream_of("wrong"), digest).await,
+        Err(StoreError::Mismatch { .. })
+    ));
     assert_eq!(store.upload_offset(upload).await.unwrap(), 0);
 }
 
@@ -193,12 +229,15 @@ async fn upload_has_one_sender_at_a_time() {
     let slow = {
         let (store, upload) = (store.clone(), upload.clone());
         let content = tokio_stream::wrappers::ReceiverStream::new(receiver).boxed();
-        tokio::spawn(async move { store.put_resumable(upload, 0, content, Digest::of(b"ab")).await })
+        tokio::spawn(
+            async move { store.put_resumable(upload, 0, content, Digest::of(b"ab")).await },
+        )
     };
     // Once the first chunk has left the channel, the first sender holds the upload.
     sender.send(Ok(Bytes::from_static(b"a"))).await.unwrap();
     sender.send(Ok(Bytes::from_static(b"b"))).await.unwrap();
-    let second = store.put_resumable(upload, 0, stream_of("x"), Digest::of(b"x")).await.unwrap_err();
+    let second =
+        store.put_resumable(upload, 0, stream_of("x"), Digest::of(b"x")).await.unwrap_err();
     assert!(matches!(second, StoreError::Busy(_)) && second.retryable());
     drop(sender);
     assert_eq!(slow.await.unwrap().unwrap().size, 2);
@@ -217,10 +256,16 @@ async fn lease_wins_over_deletion() {
     let store = store(dir.path()).await;
     let digest = store.put(stream_of("artifact"), None).await.unwrap().digest;
     let object = dir.path().join("objects").join(&digest.hex()[..2]).join(&digest.hex()[2..]);
-    assert!(matches!(store.delete(digest).await, Err(StoreError::Leased { .. })), "it was put just now");
+    assert!(
+        matches!(store.delete(digest).await, Err(StoreError::Leased { .. })),
+        "it was put just now"
+    );
     age(&object, 2 * HOUR);
     assert!(store.lease(digest).await.unwrap());
-    assert!(matches!(store.delete(digest).await, Err(StoreError::Leased { .. })), "it was leased just now");
+    assert!(
+        matches!(store.delete(digest).await, Err(StoreError::Leased { .. })),
+        "it was leased just now"
+    );
 
     age(&object, 2 * HOUR);
     assert!(store.delete(digest).await.unwrap());
@@ -259,7 +304,10 @@ async fn damaged_object_is_found_and_healed() {
     let digest = store.put(stream_of("good"), None).await.unwrap().digest;
     let object = dir.path().join("objects").join(&digest.hex()[..2]).join(&digest.hex()[2..]);
     fs::write(&object, "evil").unwrap();
-    assert_eq!(store.scrub(digest).await.unwrap(), Scrubbed::Corrupt { found: Digest::of(b"evil") });
+    assert_eq!(
+        store.scrub(digest).await.unwrap(),
+        Scrubbed::Corrupt { found: Digest::of(b"evil") }
+    );
     assert_eq!(store.stat(digest).await.unwrap(), None);
     assert_eq!(fs::read(dir.path().join("corrupt").join(digest.hex())).unwrap(), b"evil");
     assert_eq!(store.scrub(digest).await.unwrap(), Scrubbed::Missing);
@@ -279,7 +327,11 @@ async fn damaged_object_is_set_aside_when_its_turn_comes() {
     }
     digests.sort();
     let damaged = digests.remove(3);
-    fs::write(dir.path().join("objects").join(&damaged.hex()[..2]).join(&damaged.hex()[2..]), "evil").unwrap();
+    fs::write(
+        dir.path().join("objects").join(&damaged.hex()[..2]).join(&damaged.hex()[2..]),
+        "evil",
+    )
+    .unwrap();
     let (mut after, mut steps) = (None, 0);
     loop {
         after = scrub_next(&store, after, 1).await.unwrap();
@@ -288,8 +340,13 @@ async fn damaged_object_is_set_aside_when_its_turn_comes() {
             break;
         }
     }
-    assert_eq!((steps, store.stat(damaged).await.unwrap()), (6, None), "one object a step, and the end");
-    let left: Vec<Digest> = store.list(None, 10).await.unwrap().into_iter().map(|object| object.digest).collect();
+    assert_eq!(
+        (steps, store.stat(damaged).await.unwrap()),
+        (6, None),
+        "one object a step, and the end"
+    );
+    let left: Vec<Digest> =
+        store.list(None, 10).await.unwrap().into_iter().map(|object| object.digest).collect();
     assert_eq!(left, digests);
 }
 
@@ -311,7 +368,10 @@ async fn scrubbing_goes_on_after_a_restart_and_begins_anew_at_the_end() {
 #[test]
 fn scrubbing_keeps_pace_with_the_store_within_bounds() {
     let pace = |bytes: u64, objects: u64| scrubbing::bytes_per_purge(Totals { bytes, objects });
-    assert_eq!([pace(0, 0), pace(4320 << 30, 0), pace(0, 4320 << 14), pace(1 << 50, 0)], [256 << 20, 1 << 30, 1 << 30, 4 << 30]);
+    assert_eq!(
+        [pace(0, 0), pace(4320 << 30, 0), pace(0, 4320 << 14), pace(1 << 50, 0)],
+        [256 << 20, 1 << 30, 1 << 30, 4 << 30]
+    );
 }
 
 #[tokio::test]
@@ -337,9 +397,14 @@ async fn pages_list_each_object_once() {
 #[tokio::test]
 async fn water_marks_are_reported() {
     let dir = tempfile::tempdir().unwrap();
-    for (low, high, expected) in [(0, 0, Level::Normal), (u64::MAX, 0, Level::Low), (u64::MAX, u64::MAX, Level::High)] {
-        let options =
-            EmbeddedOptions { low_water: Some(ByteSize(low)), high_water: Some(ByteSize(high)), ..EmbeddedOptions::default() };
+    for (low, high, expected) in
+        [(0, 0, Level::Normal), (u64::MAX, 0, Level::Low), (u64::MAX, u64::MAX, Level::High)]
+    {
+        let options = EmbeddedOptions {
+            low_water: Some(ByteSize(low)),
+            high_water: Some(ByteSize(high)),
+            ..EmbeddedOptions::default()
+        };
         let usage = Embedded::open(dir.path(), options).await.unwrap().usage().await.unwrap();
         assert_eq!(usage.level, expected);
         assert!(usage.free_bytes <= usage.capacity_bytes);
@@ -351,7 +416,10 @@ async fn full_disk_is_reported_and_leaves_nothing() {
     let Some((_disk, path)) = testing::small_disk(4 << 20) else { return };
     let store = store(&path.join("store")).await;
     let small = store.put(stream_of("small"), None).await.unwrap();
-    let chunks: Vec<_> = testing::noise(8 << 20).chunks(1 << 18).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
+    let chunks: Vec<_> = testing::noise(8 << 20)
+        .chunks(1 << 18)
+        .map(|chunk| Ok(Bytes::copy_from_slice(chunk)))
+        .collect();
     let error = store.put(futures::stream::iter(chunks).boxed(), None).await.unwrap_err();
     let StoreError::NoSpace(error) = error else { panic!("{error}") };
     assert!(error.available < 4 << 20, "{error}");

@@ -1,4 +1,5 @@
-//! Lets one task at a time transfer an object, so that the next finds the work done. Knows nothing of the transfer.
+//! Lets one task at a time transfer an object, so that the next finds the work done. Knows nothing
+//! of the transfer.
 
 use std::{
     collections::HashMap,
@@ -19,7 +20,10 @@ impl Turns {
         let turn = {
             let mut turns = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             turns.retain(|_, turn| turn.strong_count() > 0);
-            let turn = turns.get(&digest).and_then(Weak::upgrade).unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+            let turn = turns
+                .get(&digest)
+                .and_then(Weak::upgrade)
+                .unwrap_or_else(|| Arc::new(Semaphore::new(1)));
             turns.insert(digest, Arc::downgrade(&turn));
             turn
         };

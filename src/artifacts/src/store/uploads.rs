@@ -26,15 +26,19 @@ use swell_model::{digest::Digest, units::Millis};
 const BATCH_BYTES: usize = 1 << 20;
 
 /// Runs blocking work on another thread and waits for it.
-pub(super) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+pub(super) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             // The runtime is shutting down.
-            Err(error) => {
-                Err(StoreError::Io { action: "finish work on", path: PathBuf::new(), source: std::io::Error::other(error) })
-            }
+            Err(error) => Err(StoreError::Io {
+                action: "finish work on",
+                path: PathBuf::new(),
+                source: std::io::Error::other(error),
+            }),
         },
     }
 }
@@ -62,8 +66,8 @@ impl Drop for Claim {
     }
 }
 
-/// A file being written. It moves into the blocking work and back, so that what it holds lives as long as that work, even when the
-/// caller is gone.
+/// A file being written. It moves into the blocking work and back, so that what it holds lives as
+/// long as that work, even when the caller is gone.
 pub(super) struct Sink {
     file: File,
     path: PathBuf,
@@ -77,20 +81,28 @@ pub(super) struct Sink {
 impl Sink {
     /// A new file that is hashed while written, and removed unless it is kept.
     pub(super) fn create(path: PathBuf) -> Result<Self> {
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(io_error("create", &path))?;
+        let file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(io_error("create", &path))?;
         Ok(Self { file, path, hash: Sha256::new(), size: 0, remove: true, claim: None })
     }
 
-    /// The first `offset` bytes of an upload, to be continued. The file stays, unless it is given up.
+    /// The first `offset` bytes of an upload, to be continued. The file stays, unless it is given
+    /// up.
     pub(super) fn resume(path: PathBuf, claim: Claim, offset: u64) -> Result<Self> {
-        let opened = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path);
+        let opened =
+            OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path);
         let mut file = opened.map_err(io_error("open", &path))?;
         let have = file.metadata().map_err(io_error("stat", &path))?.len();
         if have < offset {
             return Err(StoreError::Offset { upload: claim.1.clone(), have, given: offset });
         }
         file.set_len(offset).map_err(io_error("shorten", &path))?;
-        let (mut hash, mut buffer) = (Sha256::new(), vec![0; offset.min(BATCH_BYTES as u64) as usize]);
+        let (mut hash, mut buffer) =
+            (Sha256::new(), vec![0; offset.min(BATCH_BYTES as u64) as usize]);
         while let read @ 1.. = file.read(&mut buffer).map_err(io_error("read", &path))? {
             hash.update(&buffer[..read]);
         }
@@ -152,7 +164,8 @@ impl Drop for Sink {
                 tracing::warn!(%error, "failed to remove an unfinished upload, the next start will");
             }
         };
-        // Freeing the blocks of a large file takes a while; a caller that is gone drops this on an async thread.
+        // Freeing the blocks of a large file takes a while; a caller that is gone drops this on an
+        // async thread.
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(remove)),
             Err(_) => remove(),

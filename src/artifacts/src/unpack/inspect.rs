@@ -1,4 +1,5 @@
-//! Checks entries as they would be created on a disk, without creating them. Must refuse whatever [`super::disk`] would refuse.
+//! Checks entries as they would be created on a disk, without creating them. Must refuse whatever
+//! [`super::disk`] would refuse.
 
 use std::{collections::BTreeMap, io::Read};
 

@@ -11,7 +11,12 @@ use crate::{
     testing,
 };
 
-const LIMITS: Limits = Limits { entries_max: 100, unpacked_bytes_max: 8 << 20, names_bytes_max: 10_000, expected: None };
+const LIMITS: Limits = Limits {
+    entries_max: 100,
+    unpacked_bytes_max: 8 << 20,
+    names_bytes_max: 10_000,
+    expected: None,
+};
 
 /// One entry, with whatever header: names are written as they are.
 fn entry(kind: EntryType, path: &str, link: &str, mode: u32, content: &[u8]) -> Vec<u8> {
@@ -60,7 +65,8 @@ fn place() -> (tempfile::TempDir, PathBuf) {
 }
 
 fn assert_untouched(dir: &Path) {
-    let names: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    let names: Vec<_> =
+        fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names, ["victim"], "something was left");
     assert_eq!(fs::read(dir.join("victim")).unwrap(), b"untouched");
     assert_eq!(fs::metadata(dir.join("victim")).unwrap().nlink(), 1);
@@ -88,7 +94,10 @@ fn valid_archive_is_unpacked() {
     assert_eq!(unpacked.entries, 4);
     assert_eq!(inspect(&good[..], &LIMITS).unwrap(), unpacked);
     assert_eq!(fs::read(dest.join("current")).unwrap(), b"content");
-    assert_eq!(fs::metadata(dest.join("copy")).unwrap().ino(), fs::metadata(dest.join("bin/api")).unwrap().ino());
+    assert_eq!(
+        fs::metadata(dest.join("copy")).unwrap().ino(),
+        fs::metadata(dest.join("bin/api")).unwrap().ino()
+    );
     assert_eq!(fs::metadata(&dest).unwrap().mode() & 0o7777, 0o755);
     assert_eq!(fs::metadata(dest.join("bin/api")).unwrap().mtime(), 0);
     assert!(!dir.path().join(".release.partial").exists());
@@ -120,36 +129,69 @@ fn link_that_leaves_the_root_is_refused() {
         assert!(matches!(error, UnpackError::Refused { .. }), "{target}: {error}");
     }
     // Safe two folders down, a way out from the top.
-    let moved = [folder("a/"), folder("a/b/"), link("a/b/l", "../../ok"), entry(EntryType::Link, "h", "a/b/l", 0o644, b"")];
+    let moved = [
+        folder("a/"),
+        folder("a/b/"),
+        link("a/b/l", "../../ok"),
+        entry(EntryType::Link, "h", "a/b/l", 0o644, b""),
+    ];
     assert!(matches!(refused(&archive(&moved)), UnpackError::Refused { .. }));
     // Each step looks as if it stayed inside.
-    let chain = [folder("a/"), folder("a/b/"), link("a/b/up", "../.."), link("out", "a/b/up/../victim")];
+    let chain =
+        [folder("a/"), folder("a/b/"), link("a/b/up", "../.."), link("out", "a/b/up/../victim")];
     assert!(matches!(refused(&archive(&chain)), UnpackError::Refused { .. }));
 }
 
 #[test]
 fn entry_is_not_written_through_a_link() {
-    for way in [[folder("d/"), link("l", "d"), file("l/through")], [folder("d/"), link("l", "d"), folder("l/through/")]] {
+    for way in [
+        [folder("d/"), link("l", "d"), file("l/through")],
+        [folder("d/"), link("l", "d"), folder("l/through/")],
+    ] {
         assert!(matches!(refused(&archive(&way)), UnpackError::Refused { .. }));
     }
-    assert!(matches!(refused(&archive(&[file("d"), link("l", "d"), file("l")])), UnpackError::Duplicate(_)));
-    assert!(matches!(refused(&archive(&[folder("d/"), link("d", "e")])), UnpackError::Duplicate(_)));
+    assert!(matches!(
+        refused(&archive(&[file("d"), link("l", "d"), file("l")])),
+        UnpackError::Duplicate(_)
+    ));
+    assert!(matches!(
+        refused(&archive(&[folder("d/"), link("d", "e")])),
+        UnpackError::Duplicate(_)
+    ));
     assert!(matches!(refused(&archive(&[file("f"), file("f")])), UnpackError::Duplicate(_)));
-    assert!(matches!(refused(&archive(&[file("d/before-its-folder")])), UnpackError::Refused { .. }));
-    assert!(matches!(refused(&archive(&[file("f"), file("f/below-a-file")])), UnpackError::Refused { .. }));
+    assert!(matches!(
+        refused(&archive(&[file("d/before-its-folder")])),
+        UnpackError::Refused { .. }
+    ));
+    assert!(matches!(
+        refused(&archive(&[file("f"), file("f/below-a-file")])),
+        UnpackError::Refused { .. }
+    ));
 }
 
 #[test]
 fn device_or_set_id_bit_is_refused() {
-    for kind in [EntryType::Char, EntryType::Block, EntryType::Fifo, EntryType::Continuous, EntryType::GNUSparse] {
+    for kind in [
+        EntryType::Char,
+        EntryType::Block,
+        EntryType::Fifo,
+        EntryType::Continuous,
+        EntryType::GNUSparse,
+    ] {
         assert!(
-            matches!(refused(&archive(&[file("ok"), entry(kind, "dev", "", 0o644, b"")])), UnpackError::Refused { .. }),
+            matches!(
+                refused(&archive(&[file("ok"), entry(kind, "dev", "", 0o644, b"")])),
+                UnpackError::Refused { .. }
+            ),
             "{kind:?}"
         );
     }
     for kind in [EntryType::XHeader, EntryType::XGlobalHeader] {
         let pax = entry(kind, "pax", "", 0o644, b"18 path=../victim\n");
-        assert!(matches!(refused(&archive(&[pax, file("ok")])), UnpackError::Refused { .. }), "{kind:?}");
+        assert!(
+            matches!(refused(&archive(&[pax, file("ok")])), UnpackError::Refused { .. }),
+            "{kind:?}"
+        );
     }
     for mode in [0o4755, 0o2755, 0o1755] {
         let error = refused(&archive(&[entry(EntryType::Regular, "su", "", mode, b"x")]));
@@ -171,7 +213,8 @@ fn decompression_bomb_is_stopped() {
     assert!(matches!(refused(&archive(&many)), UnpackError::TooMany(100)));
     let long = |number: u32| {
         let name = format!("{}/{number:03}{}", vec!["d"; 45].join("/"), "n".repeat(200));
-        [entry(EntryType::GNULongName, "././@LongLink", "", 0o644, name.as_bytes()), file("cut")].concat()
+        [entry(EntryType::GNULongName, "././@LongLink", "", 0o644, name.as_bytes()), file("cut")]
+            .concat()
     };
     let folders = (1..=45).map(|depth| folder(&format!("{}/", vec!["d"; depth].join("/"))));
     let names: Vec<_> = folders.chain((0..30).map(long)).collect();
@@ -185,13 +228,17 @@ fn decompression_bomb_is_stopped() {
         header.set_size(claimed);
         header.set_cksum();
         lie[..512].copy_from_slice(header.as_bytes());
-        assert!(matches!(refused(&archive(&[lie])), UnpackError::Damaged(_) | UnpackError::TooLarge(_)), "{claimed}");
+        assert!(
+            matches!(refused(&archive(&[lie])), UnpackError::Damaged(_) | UnpackError::TooLarge(_)),
+            "{claimed}"
+        );
     }
 }
 
 #[test]
 fn damaged_archive_is_refused() {
-    let good = archive(&[file("a"), entry(EntryType::Regular, "b", "", 0o644, &testing::noise(100_000))]);
+    let good =
+        archive(&[file("a"), entry(EntryType::Regular, "b", "", 0o644, &testing::noise(100_000))]);
     for cut in [0, 1, 10, good.len() / 2, good.len() - 1] {
         assert!(matches!(refused(&good[..cut]), UnpackError::Damaged(_)), "{cut}");
     }
@@ -209,7 +256,10 @@ fn damaged_archive_is_refused() {
 fn archive_that_differs_from_manifest_is_refused() {
     let (dir, dest) = place();
     let limits = Limits { expected: Some((Digest::of(b"other"), 1 << 20)), ..LIMITS };
-    assert!(matches!(unpack(&archive(&[file("a")])[..], &dest, &limits), Err(UnpackError::Mismatch { .. })));
+    assert!(matches!(
+        unpack(&archive(&[file("a")])[..], &dest, &limits),
+        Err(UnpackError::Mismatch { .. })
+    ));
     assert_untouched(dir.path());
 }
 
@@ -221,7 +271,8 @@ fn leftovers_of_a_crash_are_replaced() {
     fs::write(leftover.join("bin/half"), "ha").unwrap();
     assert!(!dest.exists());
     unpack(&archive(&[file("a")])[..], &dest, &LIMITS).unwrap();
-    let names: Vec<_> = fs::read_dir(&dest).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    let names: Vec<_> =
+        fs::read_dir(&dest).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names, ["a"]);
     assert!(!leftover.exists());
 }

@@ -1,4 +1,5 @@
-//! `swell promote | pause | resume | abort | retry`, `swell approve` and `swell override-freeze`: actions on an existing build or rollout.
+//! `swell promote | pause | resume | abort | retry`, `swell approve` and `swell override-freeze`:
+//! actions on an existing build or rollout.
 
 use serde_json::{Value, json};
 
@@ -79,16 +80,24 @@ pub async fn resume(context: &Context, args: ResumeArgs) -> Result<Exit> {
 /// `swell abort`: cancels a build, or stops a rollout and reverts what it changed.
 pub async fn abort(context: &Context, args: AbortArgs) -> Result<Exit> {
     match ResourceKind::named(&args.id)? {
-        ResourceKind::Build => done(context, ResourceKind::Build, &args.id, "cancel", json!({ "why": args.why })).await,
-        ResourceKind::Rollout => done(context, ResourceKind::Rollout, &args.id, "abort", json!({ "why": args.why })).await,
+        ResourceKind::Build => {
+            done(context, ResourceKind::Build, &args.id, "cancel", json!({ "why": args.why })).await
+        }
+        ResourceKind::Rollout => {
+            done(context, ResourceKind::Rollout, &args.id, "abort", json!({ "why": args.why }))
+                .await
+        }
     }
 }
 
 /// `swell retry`: queues a failed build again and follows it.
 pub async fn retry(context: &Context, args: RetryArgs) -> Result<Exit> {
     if ResourceKind::named(&args.build)? != ResourceKind::Build {
-        return Err(Failure::usage(format!("{} is a rollout; only builds can be retried", args.build))
-            .hint("start another rollout with `swell deploy`"));
+        return Err(Failure::usage(format!(
+            "{} is a rollout; only builds can be retried",
+            args.build
+        ))
+        .hint("start another rollout with `swell deploy`"));
     }
     let client = context.client()?;
     let build = client.post(&["v1", "builds", &args.build, "retry"], &json!({})).await?;
@@ -122,36 +131,61 @@ pub async fn approve(context: &Context, args: ApproveArgs) -> Result<Exit> {
 
 /// Runs `swell override-freeze`.
 pub async fn override_freeze(context: &Context, args: OverrideFreezeArgs) -> Result<Exit> {
-    let_in(context, &args.id, ("override-freeze", "may begin during the freeze"), Some(args.why)).await
+    let_in(context, &args.id, ("override-freeze", "may begin during the freeze"), Some(args.why))
+        .await
 }
 
 /// Takes one obstacle out of a waiting rollout's way, and says whether another is left.
-async fn let_in(context: &Context, id: &str, (action, effect): (&str, &str), why: Option<String>) -> Result<Exit> {
-    let value = context.client()?.post(&["v1", "rollouts", id, action], &json!({ "why": why })).await?;
-    let RolloutView { release, environment, state, wait_code, waits_for, .. } = views::read(&value)?;
-    let next = match waits_for.filter(|_| state == RolloutState::Blocked && wait_code.as_deref() != Some("planning")) {
+async fn let_in(
+    context: &Context,
+    id: &str,
+    (action, effect): (&str, &str),
+    why: Option<String>,
+) -> Result<Exit> {
+    let value =
+        context.client()?.post(&["v1", "rollouts", id, action], &json!({ "why": why })).await?;
+    let RolloutView { release, environment, state, wait_code, waits_for, .. } =
+        views::read(&value)?;
+    let next = match waits_for
+        .filter(|_| state == RolloutState::Blocked && wait_code.as_deref() != Some("planning"))
+    {
         Some(reason) => format!("it does not begin yet, because {reason}"),
         None => format!("follow it with `swell status {id} --watch`"),
     };
-    context.output.result(&value, || format!("{id}: {release} to {environment} {effect}; {next}\n"))?;
+    context
+        .output
+        .result(&value, || format!("{id}: {release} to {environment} {effect}; {next}\n"))?;
     Ok(Exit::Done)
 }
 
 async fn rollout(context: &Context, id: &str, action: &str, body: Value) -> Result<Exit> {
     if ResourceKind::named(id)? != ResourceKind::Rollout {
-        return Err(Failure::usage(format!("failed to {action} {id}: it is a build; only a rollout can be {action}d"))
-            .hint("`swell history` lists rollouts"));
+        return Err(Failure::usage(format!(
+            "failed to {action} {id}: it is a build; only a rollout can be {action}d"
+        ))
+        .hint("`swell history` lists rollouts"));
     }
     done(context, ResourceKind::Rollout, id, action, body).await
 }
 
-async fn done(context: &Context, kind: ResourceKind, id: &str, action: &str, body: Value) -> Result<Exit> {
+async fn done(
+    context: &Context,
+    kind: ResourceKind,
+    id: &str,
+    action: &str,
+    body: Value,
+) -> Result<Exit> {
     let value = context.client()?.post(&["v1", kind.collection(), id, action], &body).await?;
     let resource = FollowedResource::read(kind, &value)?;
     context.output.result(&value, || {
         let waiting = resource.waiting().map(|waiting| format!("; {waiting}")).unwrap_or_default();
-        if waiting.is_empty() { resource.result() } else { format!("{}{waiting}\n", resource.sentence()) }
+        if waiting.is_empty() {
+            resource.result()
+        } else {
+            format!("{}{waiting}\n", resource.sentence())
+        }
     })?;
-    // A promotion past the last gate ends the rollout. An abort that ends one has done what was asked.
+    // A promotion past the last gate ends the rollout. An abort that ends one has done what was
+    // asked.
     Ok(resource.exit().filter(|_| action == "promote").unwrap_or(Exit::Done))
 }

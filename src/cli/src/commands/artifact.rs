@@ -95,12 +95,16 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
         ArtifactCommand::Verify(args) => provenance::verify(context, args).await,
         ArtifactCommand::Ls(args) => {
             // The server lists them by digest, so all are read to find the newest.
-            let items = context.client()?.list_all(&["v1", "artifacts"], &[("pipeline", args.pipeline)]).await?;
+            let items = context
+                .client()?
+                .list_all(&["v1", "artifacts"], &[("pipeline", args.pipeline)])
+                .await?;
             let mut artifacts: Vec<ArtifactView> = views::read_all(&items)?;
             artifacts.sort_by_key(|artifact| std::cmp::Reverse(artifact.created_at));
             let now = context.now_ms();
             let row = |artifact: ArtifactView| {
-                let bytes = if artifact.deleted_at.is_some() { "deleted" } else { "stored" }.to_owned();
+                let bytes =
+                    if artifact.deleted_at.is_some() { "deleted" } else { "stored" }.to_owned();
                 let digest = human::short(&artifact.digest).to_owned();
                 let commit = human::short(&artifact.commit).to_owned();
                 [
@@ -114,13 +118,19 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
             };
             let header = ["DIGEST", "PIPELINE", "COMMIT", "SIZE", "STORED", "BYTES"];
             context.output.result(&json!({ "items": items }), || {
-                table(header, artifacts.into_iter().map(row), "no artifacts; build one with `swell build PIPELINE`")
+                table(
+                    header,
+                    artifacts.into_iter().map(row),
+                    "no artifacts; build one with `swell build PIPELINE`",
+                )
             })?;
             Ok(Exit::Done)
         }
         ArtifactCommand::Show { digest } => {
             let client = context.client()?;
-            let value = client.get(&["v1", "artifacts", &whole_digest(&client, &digest).await?], &[]).await?;
+            let value = client
+                .get(&["v1", "artifacts", &whole_digest(&client, &digest).await?], &[])
+                .await?;
             let artifact: ArtifactView = views::read(&value)?;
             let now = context.now_ms();
             context.output.result(&value, || {
@@ -130,11 +140,18 @@ pub async fn run(context: &Context, command: ArtifactCommand) -> Result<Exit> {
                     ("commit", artifact.commit),
                     (
                         "size",
-                        format!("{}, {} unpacked", human::bytes(artifact.size_bytes), human::bytes(artifact.unpacked_bytes)),
+                        format!(
+                            "{}, {} unpacked",
+                            human::bytes(artifact.size_bytes),
+                            human::bytes(artifact.unpacked_bytes)
+                        ),
                     ),
                     ("manifest", artifact.manifest),
                     ("stored", human::ago(artifact.created_at, now)),
-                    ("deleted", artifact.deleted_at.map(|at| human::ago(at, now)).unwrap_or_default()),
+                    (
+                        "deleted",
+                        artifact.deleted_at.map(|at| human::ago(at, now)).unwrap_or_default(),
+                    ),
                 ])
             })?;
             Ok(Exit::Done)
@@ -150,17 +167,24 @@ async fn whole_digest(client: &Client, text: &str) -> Result<String> {
         return Ok(whole);
     }
     if bare.len() < PREFIX_MIN || !bare.bytes().all(|b| b.is_ascii_hexdigit()) {
-        let hint = format!("write sha256: and all digits, or at least the first {PREFIX_MIN} digits");
+        let hint =
+            format!("write sha256: and all digits, or at least the first {PREFIX_MIN} digits");
         return Err(Failure::usage(format!("`{text}` is not a digest")).hint(hint));
     }
     let items = client.list(&["v1", "artifacts"], &[("prefix", bare.clone())], NAMED_MAX).await?;
-    let found: Vec<&str> = items.iter().filter_map(|item| item.get("digest").and_then(Value::as_str)).collect();
+    let found: Vec<&str> =
+        items.iter().filter_map(|item| item.get("digest").and_then(Value::as_str)).collect();
     match found.as_slice() {
         [only] => Ok((*only).to_owned()),
-        [] => Err(Failure::new(Exit::Usage, "not_found", format!("no artifact has a digest that begins with {bare}"))
-            .hint("`swell artifact ls PIPELINE` lists those of a pipeline")),
+        [] => Err(Failure::new(
+            Exit::Usage,
+            "not_found",
+            format!("no artifact has a digest that begins with {bare}"),
+        )
+        .hint("`swell artifact ls PIPELINE` lists those of a pipeline")),
         many => {
-            let detail = format!("{bare} is the prefix of several digests, such as {}", many.join(" and "));
+            let detail =
+                format!("{bare} is the prefix of several digests, such as {}", many.join(" and "));
             Err(Failure::new(Exit::Usage, "ambiguous", detail).hint("write more digits"))
         }
     }
@@ -178,24 +202,31 @@ async fn push(context: &Context, client: &Client, args: PushArgs) -> Result<Exit
         packed(pack, &dir, &text, time)
     })
     .await;
-    let (body, size) = done.map_err(|error| Failure::new(Exit::Failed, "pack", error.to_string()))??;
+    let (body, size) =
+        done.map_err(|error| Failure::new(Exit::Failed, "pack", error.to_string()))??;
     context.output.progress(format!("sending {}", human::bytes(size)));
     let mut query = vec![("commit", commit), ("file_bytes", file_bytes.to_string())];
     query.extend(git_ref.map(|name| ("ref", name)));
-    let build = client.upload(&["v1", "pipelines", &pipeline, "artifacts"], &query, || body_of(&body)).await?;
+    let build = client
+        .upload(&["v1", "pipelines", &pipeline, "artifacts"], &query, || body_of(&body))
+        .await?;
     finish::started(context, client, ResourceKind::Build, build, &follow).await
 }
 
 /// The body of one try of an upload. It reads from the start, with its own file offset.
 pub(super) fn body_of(file: &File) -> Result<reqwest::Body> {
     let again = File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)))?;
-    Ok(reqwest::Body::wrap_stream(ReaderStream::with_capacity(tokio::fs::File::from_std(again), 256 << 10)))
+    Ok(reqwest::Body::wrap_stream(ReaderStream::with_capacity(
+        tokio::fs::File::from_std(again),
+        256 << 10,
+    )))
 }
 
 /// Reads and validates the pipeline file before anything is uploaded.
 fn pipeline_file(path: &Path) -> Result<String> {
-    let text =
-        fs::read_to_string(path).map_err(|error| file_error("read", path, &error).hint("name the pipeline file with --file"))?;
+    let text = fs::read_to_string(path).map_err(|error| {
+        file_error("read", path, &error).hint("name the pipeline file with --file")
+    })?;
     if text.len() > FILE_BYTES_MAX {
         return Err(Failure::usage(format!("`{}` exceeds {FILE_BYTES_MAX} bytes", path.display())));
     }
@@ -203,13 +234,17 @@ fn pipeline_file(path: &Path) -> Result<String> {
         Ok(_) => Ok(text),
         Err(found) => {
             let shown = render_all(&found, &path.display().to_string(), &text);
-            Err(Failure::new(Exit::Usage, "invalid_file", format!("the pipeline file is invalid\n{shown}")))
+            Err(Failure::new(
+                Exit::Usage,
+                "invalid_file",
+                format!("the pipeline file is invalid\n{shown}"),
+            ))
         }
     }
 }
 
-/// The modification time of every file in the archive, in seconds since 1970: SOURCE_DATE_EPOCH, else the commit's if git knows it,
-/// else 0.
+/// The modification time of every file in the archive, in seconds since 1970: SOURCE_DATE_EPOCH,
+/// else the commit's if git knows it, else 0.
 fn source_date(epoch: Option<String>, commit: &str) -> u64 {
     if let Some(time) = epoch.and_then(|text| text.parse().ok()) {
         return time;
@@ -219,12 +254,15 @@ fn source_date(epoch: Option<String>, commit: &str) -> u64 {
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .output();
-    let text =
-        git.ok().filter(|output| output.status.success()).map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
+    let text = git
+        .ok()
+        .filter(|output| output.status.success())
+        .map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-/// The upload, in an unnamed temporary file: the pipeline file, then the archive. Returns its size in bytes.
+/// The upload, in an unnamed temporary file: the pipeline file, then the archive. Returns its size
+/// in bytes.
 pub(super) fn packed(
     pack: fn(&Path, &mut dyn io::Write, u64) -> anyhow::Result<()>,
     dir: &Path,
@@ -242,7 +280,8 @@ pub(super) fn packed(
     fs::remove_file(&path).map_err(|error| file_error("remove", &path, &error))?;
     let mut writer = BufWriter::with_capacity(1 << 20, file);
     writer.write_all(text.as_bytes())?;
-    pack(dir, &mut writer, time).map_err(|error| Failure::new(Exit::Usage, "pack", format!("{error:#}")))?;
+    pack(dir, &mut writer, time)
+        .map_err(|error| Failure::new(Exit::Usage, "pack", format!("{error:#}")))?;
     let file = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
     let size = file.metadata()?.len();
     Ok((file, size))

@@ -1,4 +1,5 @@
-//! `swell audit`: what people did and who was refused, as a table or for export, and the check of the hash chain.
+//! `swell audit`: what people did and who was refused, as a table or for export, and the check of
+//! the hash chain.
 
 use serde_json::json;
 
@@ -23,7 +24,8 @@ use swell_model::{digest::Digest, event::EventSeq};
 pub struct AuditArgs {
     #[command(subcommand)]
     pub command: Option<AuditCommand>,
-    /// Subject of the entries, such as rollout/r7, or a kind, such as token/; separate several by commas
+    /// Subject of the entries, such as rollout/r7, or a kind, such as token/; separate several by
+    /// commas
     #[arg(long, short, value_name = "SUBJECT")]
     pub subject: Option<String>,
     /// Number of entries to list
@@ -49,8 +51,11 @@ pub enum AuditCommand {
 }
 
 fn checkpoint(text: &str) -> Result<(EventSeq, Digest), String> {
-    let parsed = text.split_once('@').and_then(|(seq, hash)| seq.parse().ok().zip(hash.parse().ok()));
-    parsed.ok_or_else(|| "write it as `swell audit verify` printed it, such as 120.3@sha256:…".to_owned())
+    let parsed =
+        text.split_once('@').and_then(|(seq, hash)| seq.parse().ok().zip(hash.parse().ok()));
+    parsed.ok_or_else(|| {
+        "write it as `swell audit verify` printed it, such as 120.3@sha256:…".to_owned()
+    })
 }
 
 /// Runs `swell audit`.
@@ -71,68 +76,115 @@ pub async fn run(context: &Context, args: AuditArgs) -> Result<Exit> {
             let newest = events::newest_index(&client).await?;
             let (found, unsearched) = events::tail(&client, &query, newest, args.limit).await?;
             if let Some(index) = unsearched {
-                context.output.warn(format!("entries up to {index}.0 were not searched; `swell audit export` prints all"));
+                context.output.warn(format!(
+                    "entries up to {index}.0 were not searched; `swell audit export` prints all"
+                ));
             }
             let entries: Vec<EventView> = views::read_all(&found)?;
-            let header = ["SEQ", "WHEN", "WHO", "TOKEN", "FROM", "WHAT", "SUBJECT", "DETAIL", "WHY"];
-            let none =
-                if unsearched.is_some() { "none among the entries that were searched" } else { "nobody has changed anything" };
-            context.output.result(&json!({ "items": found, "truncated": unsearched.is_some() }), || {
-                table(header, entries.into_iter().map(|event| row(context, event)), none)
-            })?;
+            let header =
+                ["SEQ", "WHEN", "WHO", "TOKEN", "FROM", "WHAT", "SUBJECT", "DETAIL", "WHY"];
+            let none = if unsearched.is_some() {
+                "none among the entries that were searched"
+            } else {
+                "nobody has changed anything"
+            };
+            context
+                .output
+                .result(&json!({ "items": found, "truncated": unsearched.is_some() }), || {
+                    table(header, entries.into_iter().map(|event| row(context, event)), none)
+                })?;
         }
     }
     Ok(Exit::Done)
 }
 
 fn row(context: &Context, event: EventView) -> [String; 9] {
-    let mut detail: Vec<String> =
-        ["holder", "request", "ref", "release", "environment"].iter().filter_map(|key| event.data.get(*key).cloned()).collect();
-    detail.extend(event.data.get("count").filter(|count| *count != "1").map(|count| format!("(last of {count})")));
+    let mut detail: Vec<String> = ["holder", "request", "ref", "release", "environment"]
+        .iter()
+        .filter_map(|key| event.data.get(*key).cloned())
+        .collect();
+    detail.extend(
+        event
+            .data
+            .get("count")
+            .filter(|count| *count != "1")
+            .map(|count| format!("(last of {count})")),
+    );
     detail.extend(match (event.from, event.to) {
         (Some(from), Some(to)) => Some(format!("{from} -> {to}")),
         (_, to) => to,
     });
-    let [detail, why] = [detail.join(" "), event.why.unwrap_or_default()].map(|text| human::one_line(&text, 120));
+    let [detail, why] =
+        [detail.join(" "), event.why.unwrap_or_default()].map(|text| human::one_line(&text, 120));
     let when = human::date_time(event.at, &context.zone);
-    [event.seq, when, event.by, or_dash(event.token_id), or_dash(event.address), event.kind, event.subject, detail, why]
+    [
+        event.seq,
+        when,
+        event.by,
+        or_dash(event.token_id),
+        or_dash(event.address),
+        event.kind,
+        event.subject,
+        detail,
+        why,
+    ]
 }
 
 /// Follows the chain from the first event, through `earlier`, to the hash that state has.
-async fn verify(context: &Context, client: &Client, earlier: Option<(EventSeq, Digest)>) -> Result<()> {
+async fn verify(
+    context: &Context,
+    client: &Client,
+    earlier: Option<(EventSeq, Digest)>,
+) -> Result<()> {
     let broken = |detail: String| {
         Failure::new(Exit::Failed, "chain_broken", format!("the chain of events is broken: {detail}")).hint(
             "events were changed or lost, or a backup was restored; keep the server's data folder, and compare with an export",
         )
     };
     if earlier.is_some() {
-        // `/v1/cluster` shows the server's state as it is, which may end before the checkpoint. This read makes it catch up.
-        client.refusing_stale().get(&["v1", "audit", "chain"], &[("up_to", EventSeq::default().to_string())]).await?;
+        // `/v1/cluster` shows the server's state as it is, which may end before the checkpoint.
+        // This read makes it catch up.
+        client
+            .refusing_stale()
+            .get(&["v1", "audit", "chain"], &[("up_to", EventSeq::default().to_string())])
+            .await?;
     }
     let cluster: ClusterView = views::read(&client.get(&["v1", "cluster"], &[]).await?)?;
     let earlier = earlier.map(|(seq, hash)| (seq.to_string(), hash.to_string(), "the checkpoint"));
-    let (mut at, mut head, mut count) = (EventSeq::default().to_string(), Digest::default().to_string(), 0);
-    for (goal, expected, source) in earlier.into_iter().chain([(cluster.last_event, cluster.event_head, "state")]) {
+    let (mut at, mut head, mut count) =
+        (EventSeq::default().to_string(), Digest::default().to_string(), 0);
+    for (goal, expected, source) in
+        earlier.into_iter().chain([(cluster.last_event, cluster.event_head, "state")])
+    {
         while at != goal {
             let query = [("after", at.clone()), ("up_to", goal.clone())];
-            let part: ChainView = views::read(&client.get(&["v1", "audit", "chain"], &query).await?)?;
+            let part: ChainView =
+                views::read(&client.get(&["v1", "audit", "chain"], &query).await?)?;
             if part.events == 0 {
                 return Err(broken(format!("{source} names the event {goal}, which is missing")));
             }
             if part.previous != head {
                 return Err(broken(format!("the event after {at} does not follow it")));
             }
-            head = part
-                .head
-                .ok_or_else(|| broken(format!("event {} does not follow the one before it", or_dash(part.broken_at))))?;
+            head = part.head.ok_or_else(|| {
+                broken(format!(
+                    "event {} does not follow the one before it",
+                    or_dash(part.broken_at)
+                ))
+            })?;
             (at, count) = (part.up_to, count + part.events as u64);
         }
         if head != expected {
-            return Err(broken(format!("its hash at {goal} is {head}, and {source} has {expected}")));
+            return Err(broken(format!(
+                "its hash at {goal} is {head}, and {source} has {expected}"
+            )));
         }
     }
     let checkpoint = format!("{at}@{head}");
     context.output.result(&json!({ "events": count, "checkpoint": checkpoint }), || {
-        format!("the chain of {} is intact\ncheckpoint: {checkpoint}\n", human::count(count, "event"))
+        format!(
+            "the chain of {} is intact\ncheckpoint: {checkpoint}\n",
+            human::count(count, "event")
+        )
     })
 }

@@ -68,7 +68,8 @@ pub enum BackupCommand {
 /// Subcommands of `swell cluster seal-key`
 #[derive(Debug, clap::Subcommand)]
 pub enum SealKeyCommand {
-    /// Saves the seal key unencrypted, for copies of a data folder that leave it out; backups hold it already
+    /// Saves the seal key unencrypted, for copies of a data folder that leave it out; backups hold
+    /// it already
     Export {
         /// New file for the key
         file: PathBuf,
@@ -79,35 +80,49 @@ pub enum SealKeyCommand {
 pub async fn run(context: &Context, command: BackupCommand) -> Result<Exit> {
     match command {
         BackupCommand::Keygen { file } => keygen(context, file).await,
-        BackupCommand::Create { file, to } => context.interrupt.cancelable(Box::pin(create(context, &file, &to))).await,
-        BackupCommand::Verify(backup) => {
-            show(context, &locally(context, "verify", move |local| local.verify(&backup)).await?, "the backup is intact")
+        BackupCommand::Create { file, to } => {
+            context.interrupt.cancelable(Box::pin(create(context, &file, &to))).await
         }
+        BackupCommand::Verify(backup) => show(
+            context,
+            &locally(context, "verify", move |local| local.verify(&backup)).await?,
+            "the backup is intact",
+        ),
         BackupCommand::Rehearse { backup, below } => rehearse(context, backup, below).await,
         BackupCommand::Restore { backup, args } => recover::run(context, Some(backup), args).await,
     }
 }
 
 /// Runs `swell cluster seal-key`.
-pub async fn seal_key(context: &Context, SealKeyCommand::Export { file }: SealKeyCommand) -> Result<Exit> {
+pub async fn seal_key(
+    context: &Context,
+    SealKeyCommand::Export { file }: SealKeyCommand,
+) -> Result<Exit> {
     let mut out = NewFile::create(&file)?;
     let answer = context.client()?.post(&["v1", "cluster", "seal-key"], &json!({})).await?;
     out.write(format!("{}\n", views::read::<String>(&answer["seal_key"])?).as_bytes())?;
     out.finish()?;
-    context
-        .output
-        .result(&json!({ "file": file.to_string_lossy() }), || format!("wrote the seal key to {}\n", file.display()))?;
-    context.output.progress("keep it apart from copies of data folders; to use it, put it back as identity/seal.key");
+    context.output.result(&json!({ "file": file.to_string_lossy() }), || {
+        format!("wrote the seal key to {}\n", file.display())
+    })?;
+    context.output.progress(
+        "keep it apart from copies of data folders; to use it, put it back as identity/seal.key",
+    );
     Ok(Exit::Done)
 }
 
 async fn keygen(context: &Context, file: PathBuf) -> Result<Exit> {
     let key = file.display().to_string();
-    let public = locally(context, "keygen", move |local| local.generate_key(&file)).await?.display().to_string();
-    context.output.progress("keep the recovery key away from the servers; without it no backup can be opened");
-    context
-        .output
-        .result(&json!({ "key": key, "public_key": public }), || info([("recovery key", key), ("public key", public)]))?;
+    let public = locally(context, "keygen", move |local| local.generate_key(&file))
+        .await?
+        .display()
+        .to_string();
+    context.output.progress(
+        "keep the recovery key away from the servers; without it no backup can be opened",
+    );
+    context.output.result(&json!({ "key": key, "public_key": public }), || {
+        info([("recovery key", key), ("public key", public)])
+    })?;
     Ok(Exit::Done)
 }
 
@@ -116,36 +131,58 @@ async fn create(context: &Context, file: &Path, to: &[PathBuf]) -> Result<Exit> 
     for path in to {
         let text = fs::read_to_string(path).map_err(|error| file_error("read", path, &error))?;
         let wrong = Failure::usage(format!("`{}` is no file of public keys", path.display()));
-        recipients.extend(recipients_in(&text).ok_or(wrong.hint("name the .pub file that `swell backup keygen` wrote"))?);
+        recipients.extend(
+            recipients_in(&text)
+                .ok_or(wrong.hint("name the .pub file that `swell backup keygen` wrote"))?,
+        );
     }
     let (client, mut out) = (context.client()?, NewFile::create(file)?);
     let response = client.download(&["v1", "backup"], &json!({ "recipients": recipients })).await?;
     let size = out.receive(response, "backup").await?;
     out.finish()?;
-    let BackupStatusView { missing_objects, .. } = views::read(&client.get(&["v1", "backup"], &[]).await?)?;
+    let BackupStatusView { missing_objects, .. } =
+        views::read(&client.get(&["v1", "backup"], &[]).await?)?;
     let value = json!({ "file": file.to_string_lossy(), "size_bytes": size, "missing_objects": missing_objects });
-    context.output.result(&value, || format!("wrote {} ({})\n", file.display(), human::bytes(size)))?;
+    context
+        .output
+        .result(&value, || format!("wrote {} ({})\n", file.display(), human::bytes(size)))?;
     Ok(exit_for(context, missing_objects))
 }
 
 async fn rehearse(context: &Context, backup: BackupFile, below: PathBuf) -> Result<Exit> {
     let (client, began) = (context.client()?, std::time::Instant::now());
-    let manifest = locally(context, "rehearse", move |local| local.rehearse(&backup, &below)).await?;
-    context.output.progress(format!("restored in {}", human::duration(began.elapsed().as_millis() as u64)));
-    // The restored tables have the manifest's hashes, and the cluster recorded the manifest's own when it had those tables.
-    let query = [("subject", "cluster".to_owned()), ("after", manifest.point.last_event.to_string())];
+    let manifest =
+        locally(context, "rehearse", move |local| local.rehearse(&backup, &below)).await?;
+    context
+        .output
+        .progress(format!("restored in {}", human::duration(began.elapsed().as_millis() as u64)));
+    // The restored tables have the manifest's hashes, and the cluster recorded the manifest's own
+    // when it had those tables.
+    let query =
+        [("subject", "cluster".to_owned()), ("after", manifest.point.last_event.to_string())];
     let digest = manifest.digest().to_string();
-    let is_its_end = |event: &Value| event["kind"] == EventKind::BackupCreated.as_str() && event["data"]["manifest"] == digest;
+    let is_its_end = |event: &Value| {
+        event["kind"] == EventKind::BackupCreated.as_str() && event["data"]["manifest"] == digest
+    };
     if !client.list(&["v1", "events"], &query, EVENTS_SEARCHED).await?.iter().any(is_its_end) {
-        let detail = format!("the backup can be restored, but the cluster at {} has no record of creating it", client.addr());
+        let detail = format!(
+            "the backup can be restored, but the cluster at {} has no record of creating it",
+            client.addr()
+        );
         let hint = "it is of another cluster, from before a restore, or forged; create a new one";
         return Err(Failure::new(Exit::Failed, "unknown_backup", detail).hint(hint));
     }
     if is_rotated_since(&client, manifest.point.at.0).await? {
         let detail = "the backup can be restored, but the CA was rotated since: machines would not trust the restored cluster";
-        return Err(Failure::new(Exit::Failed, "outdated_backup", detail).hint("run `swell backup create`"));
+        return Err(
+            Failure::new(Exit::Failed, "outdated_backup", detail).hint("run `swell backup create`")
+        );
     }
-    show(context, &manifest, "the restored server took writes, and held what the cluster held at that time")
+    show(
+        context,
+        &manifest,
+        "the restored server took writes, and held what the cluster held at that time",
+    )
 }
 
 /// Whether the cluster's CA has replaced another after `at`, by the cluster's clock.
@@ -156,19 +193,45 @@ async fn is_rotated_since(client: &Client, at: u64) -> Result<bool> {
 
 fn show(context: &Context, manifest: &BackupManifest, verdict: &str) -> Result<Exit> {
     let BackupManifest { point, totals, .. } = manifest;
-    context.output.result(&json!({ "manifest": manifest.digest(), "point": point, "totals": totals }), || {
-        let (at, ago) = (human::date_time(point.at.0, &context.zone), human::ago(point.at.0, context.now_ms()));
-        let gaps = if totals.event_gaps > 0 { ", without some that its server did not have" } else { "" };
-        let details = info([
-            ("as of", format!("{at} ({ago}), log index {} of generation {}", point.index, point.generation)),
-            ("manifest", manifest.digest().to_string()),
-            ("state", human::bytes(totals.state_bytes)),
-            ("events", format!("{} beside the archive{gaps}", totals.events)),
-            ("content", format!("{}, {}", human::count(totals.objects, "object"), human::bytes(totals.object_bytes))),
-            ("left out", "logs, and artifacts that neither ran nor could be rolled back to".to_owned()),
-        ]);
-        format!("{details}{verdict}\n")
-    })?;
+    context.output.result(
+        &json!({ "manifest": manifest.digest(), "point": point, "totals": totals }),
+        || {
+            let (at, ago) = (
+                human::date_time(point.at.0, &context.zone),
+                human::ago(point.at.0, context.now_ms()),
+            );
+            let gaps = if totals.event_gaps > 0 {
+                ", without some that its server did not have"
+            } else {
+                ""
+            };
+            let details = info([
+                (
+                    "as of",
+                    format!(
+                        "{at} ({ago}), log index {} of generation {}",
+                        point.index, point.generation
+                    ),
+                ),
+                ("manifest", manifest.digest().to_string()),
+                ("state", human::bytes(totals.state_bytes)),
+                ("events", format!("{} beside the archive{gaps}", totals.events)),
+                (
+                    "content",
+                    format!(
+                        "{}, {}",
+                        human::count(totals.objects, "object"),
+                        human::bytes(totals.object_bytes)
+                    ),
+                ),
+                (
+                    "left out",
+                    "logs, and artifacts that neither ran nor could be rolled back to".to_owned(),
+                ),
+            ]);
+            format!("{details}{verdict}\n")
+        },
+    )?;
     Ok(exit_for(context, totals.missing_objects))
 }
 
@@ -176,7 +239,9 @@ fn exit_for(context: &Context, missing_objects: u64) -> Exit {
     if missing_objects == 0 {
         return Exit::Done;
     }
-    context.output.error_line(format!("the backup {}; the server's log names them", lacks(missing_objects)));
+    context
+        .output
+        .error_line(format!("the backup {}; the server's log names them", lacks(missing_objects)));
     Exit::Failed
 }
 
@@ -186,26 +251,38 @@ fn lacks(objects: u64) -> String {
 
 /// The checks of `swell doctor` on backups and the seal key.
 pub async fn checks(context: &Context, client: &Client) -> Vec<Check> {
-    let status: BackupStatusView = match client.get_once(&["v1", "backup"]).await.and_then(|value| views::read(&value)) {
-        Ok(status) => status,
-        Err(failure) => return vec![Check::from_failure("backup", &failure)],
-    };
-    let (now, hint) = (context.now_ms(), "run `swell backup create`, or add `[backup]` to a server's file");
+    let status: BackupStatusView =
+        match client.get_once(&["v1", "backup"]).await.and_then(|value| views::read(&value)) {
+            Ok(status) => status,
+            Err(failure) => return vec![Check::from_failure("backup", &failure)],
+        };
+    let (now, hint) =
+        (context.now_ms(), "run `swell backup create`, or add `[backup]` to a server's file");
     let newest = |at| format!("the newest was created {}", human::ago(at, now));
     let backup = match status.created_at {
         None => Check::warned("backup", "none was created", hint),
-        Some(_) if status.missing_objects > 0 => {
-            Check::failed("backup", format!("the newest {}", lacks(status.missing_objects)), "the server's log names them")
+        Some(_) if status.missing_objects > 0 => Check::failed(
+            "backup",
+            format!("the newest {}", lacks(status.missing_objects)),
+            "the server's log names them",
+        ),
+        Some(at) if now.saturating_sub(at) > BACKUP_AGE_MS_MAX => {
+            Check::warned("backup", newest(at), hint)
         }
-        Some(at) if now.saturating_sub(at) > BACKUP_AGE_MS_MAX => Check::warned("backup", newest(at), hint),
         Some(at) => match is_rotated_since(client, at).await {
             Ok(false) => Check::passed("backup", newest(at)),
-            Ok(true) => Check::warned("backup", format!("{}, before the CA was rotated", newest(at)), hint),
+            Ok(true) => {
+                Check::warned("backup", format!("{}, before the CA was rotated", newest(at)), hint)
+            }
             Err(failure) => Check::from_failure("backup", &failure),
         },
     };
     let seal_key = match status.seal_key_exported_at {
-        None => Check::warned("seal key", "only the servers have it", "create a backup, or run `swell cluster seal-key export`"),
+        None => Check::warned(
+            "seal key",
+            "only the servers have it",
+            "create a backup, or run `swell cluster seal-key export`",
+        ),
         Some(at) => Check::passed("seal key", format!("saved {}", human::ago(at, now))),
     };
     vec![backup, seal_key]

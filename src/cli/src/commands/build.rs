@@ -26,7 +26,8 @@ pub struct BuildArgs {
     /// Build the commit again even if it has a build, or its inputs are unchanged
     #[arg(long)]
     pub again: bool,
-    /// Build a second time without caches, on another runner if there is one, and fail unless the artifact is the same
+    /// Build a second time without caches, on another runner if there is one, and fail unless the
+    /// artifact is the same
     #[arg(long, conflicts_with = "detach")]
     pub verify: bool,
     #[command(flatten)]
@@ -38,13 +39,18 @@ pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
     // Not a subcommand, so that a pipeline may have that name.
     if let Some(id) = args.id {
         if args.pipeline != "show" {
-            return Err(
-                Failure::usage(format!("unexpected argument `{id}`")).hint(format!("to see that build: `swell build show {id}`"))
-            );
+            return Err(Failure::usage(format!("unexpected argument `{id}`"))
+                .hint(format!("to see that build: `swell build show {id}`")));
         }
         return status::run(
             context,
-            status::StatusArgs { id: Some(id.to_string()), watch: false, timeout: None, search: None, at: None },
+            status::StatusArgs {
+                id: Some(id.to_string()),
+                watch: false,
+                timeout: None,
+                search: None,
+                at: None,
+            },
         )
         .await;
     }
@@ -57,7 +63,9 @@ pub async fn run(context: &Context, args: BuildArgs) -> Result<Exit> {
     ]);
     let mut build = client.post(&["v1", "builds"], &request).await?;
     if args.verify {
-        let first = follow(context, &client, ResourceKind::Build, build, args.follow.timeout, false).await?;
+        let first =
+            follow(context, &client, ResourceKind::Build, build, args.follow.timeout, false)
+                .await?;
         if first.resource.exit() != Some(Exit::Done) {
             context.output.result(&first.value, || first.resource.sentence() + "\n")?;
             return Ok(first.exit);

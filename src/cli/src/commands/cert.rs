@@ -22,8 +22,7 @@ const WAIT_MAX_S: u32 = 600;
 
 const ORDER_HINT: &str = "the host's DNS name must lead to port 80 of gateways that serve it and have `https`; to try again now, repeat `swell cert add`";
 
-const AUTHORITY_HINT: &str =
-    "the servers must reach the authority; if the system does not trust its HTTPS, pass --authority-ca FILE";
+const AUTHORITY_HINT: &str = "the servers must reach the authority; if the system does not trust its HTTPS, pass --authority-ca FILE";
 
 /// The way out of an order that failed because of `why`.
 fn hint(why: &str) -> &'static str {
@@ -52,13 +51,15 @@ pub struct AddArgs {
     /// Environment whose gateways get the certificate, if they serve the host
     #[arg(long = "env", short = 'e', value_name = "NAME")]
     environment: String,
-    /// Gateway that gets the certificate; repeat it for each gateway [default: all that serve the host]
+    /// Gateway that gets the certificate; repeat it for each gateway [default: all that serve the
+    /// host]
     #[arg(long = "gateway", value_name = "NAME")]
     gateways: Vec<String>,
     /// Directory of the ACME authority [default: that of Let's Encrypt]
     #[arg(long, value_name = "URL")]
     authority: Option<String>,
-    /// PEM file of the certificate by which the authority's https is verified [default: the system's]
+    /// PEM file of the certificate by which the authority's https is verified [default: the
+    /// system's]
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     authority_ca: Option<PathBuf>,
@@ -92,13 +93,19 @@ pub async fn run(context: &Context, command: CertCommand) -> Result<Exit> {
         }
         CertCommand::Rm { host } => {
             client.change(&["v1", "certificates", host.as_str()], &[], None).await?;
-            context.output.result(&json!({ "removed": host }), || format!("removed the certificate of {host}\n"))?;
+            context.output.result(&json!({ "removed": host }), || {
+                format!("removed the certificate of {host}\n")
+            })?;
             return Ok(Exit::Done);
         }
     };
-    let from_now = |at_ms: u64| at_ms.checked_sub(context.now_ms()).map(|left| format!("in {}", human::duration(left)));
+    let from_now = |at_ms: u64| {
+        at_ms.checked_sub(context.now_ms()).map(|left| format!("in {}", human::duration(left)))
+    };
     let row = |one: CertificateView| {
-        let expires = one.expires_at.map_or("-".to_owned(), |at| from_now(at).unwrap_or("expired".to_owned()));
+        let expires = one
+            .expires_at
+            .map_or("-".to_owned(), |at| from_now(at).unwrap_or("expired".to_owned()));
         let next = from_now(one.next_order_at).unwrap_or("now".to_owned());
         [
             one.host,
@@ -117,7 +124,8 @@ pub async fn run(context: &Context, command: CertCommand) -> Result<Exit> {
 
 /// Returns the certificate once it is issued.
 async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_json::Value> {
-    let read = |path: &PathBuf| fs::read_to_string(path).map_err(|error| file_error("read", path, &error));
+    let read =
+        |path: &PathBuf| fs::read_to_string(path).map_err(|error| file_error("read", path, &error));
     let mut body = json!(args);
     body["ca"] = json!(args.authority_ca.as_ref().map(read).transpose()?);
     let mut value = client.post(&["v1", "certificates"], &body).await?;
@@ -125,7 +133,8 @@ async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_
     for _ in 0..WAIT_MAX_S {
         match views::read(&value)? {
             CertificateView { failure: Some(why), .. } => {
-                return Err(Failure::new(Exit::Failed, "order_failed", human::printable(&why)).hint(hint(&why)));
+                return Err(Failure::new(Exit::Failed, "order_failed", human::printable(&why))
+                    .hint(hint(&why)));
             }
             CertificateView { state: CertificateState::Ordering, .. } if !args.detach => {
                 tokio::time::sleep(Duration::from_secs(1)).await
@@ -134,7 +143,8 @@ async fn add(context: &Context, client: &Client, args: AddArgs) -> Result<serde_
         }
         value = client.get(&["v1", "certificates", args.host.as_str()], &[]).await?;
     }
-    Err(Failure::new(Exit::Failed, "order_pending", "the order still waits for its turn").hint("`swell cert ls` shows its end"))
+    Err(Failure::new(Exit::Failed, "order_pending", "the order still waits for its turn")
+        .hint("`swell cert ls` shows its end"))
 }
 
 /// A warning of `swell doctor` for each certificate whose last order failed.
@@ -142,7 +152,11 @@ pub async fn checks(client: &Client) -> Vec<Check> {
     let items = client.list_all(&["v1", "certificates"], &[]).await.unwrap_or_default();
     let warning = |one: CertificateView| {
         let why = one.failure?;
-        Some(Check::warned("certificates", format!("the order for {} failed: {}", one.host, human::printable(&why)), hint(&why)))
+        Some(Check::warned(
+            "certificates",
+            format!("the order for {} failed: {}", one.host, human::printable(&why)),
+            hint(&why),
+        ))
     };
     views::read_all(&items).unwrap_or_default().into_iter().filter_map(warning).collect()
 }

@@ -1,5 +1,5 @@
-//! The course of every edit, rename, removal, undeploy and drain: tries it, says what it does to dependents, asks where something stops or is
-//! lost, makes it, and waits until nothing is left.
+//! The course of every edit, rename, removal, undeploy and drain: tries it, says what it does to
+//! dependents, asks where something stops or is lost, makes it, and waits until nothing is left.
 
 use serde_json::{Value, json};
 
@@ -67,7 +67,15 @@ pub struct Change<'a> {
 impl<'a> Change<'a> {
     fn new(verb: &'static str, kind: Kind, name: &'a str, body: Option<Value>) -> Self {
         let awaited = (kind != Kind::Environment).then_some((kind, name));
-        Self { kind, name, verb, object: format!("{} {name}", kind.nouns().0), body, awaited, next: None }
+        Self {
+            kind,
+            name,
+            verb,
+            object: format!("{} {name}", kind.nouns().0),
+            body,
+            awaited,
+            next: None,
+        }
     }
 
     /// Gives a resource the settings that `settings` has.
@@ -78,9 +86,15 @@ impl<'a> Change<'a> {
     /// Gives a resource the name `to`.
     pub fn rename(kind: Kind, name: &'a str, to: &str) -> Self {
         let next = match kind {
-            Kind::Environment => format!("write {to} in pipeline files, and in the settings and tokens of gateways"),
-            Kind::Pipeline => format!("deploy it with `swell deploy {to}`; the host names of its services have the new name"),
-            Kind::Repository => format!("give clones the address that `swell repo show {to}` prints"),
+            Kind::Environment => {
+                format!("write {to} in pipeline files, and in the settings and tokens of gateways")
+            }
+            Kind::Pipeline => format!(
+                "deploy it with `swell deploy {to}`; the host names of its services have the new name"
+            ),
+            Kind::Repository => {
+                format!("give clones the address that `swell repo show {to}` prints")
+            }
             Kind::Target => format!("start its agent with --name {to} and a token of that name"),
         };
         let change = Self::new("rename", kind, name, Some(json!({ "to": to })));
@@ -100,8 +114,13 @@ impl<'a> Change<'a> {
     /// Stops a pipeline in an environment.
     pub fn undeploy(pipeline: &'a str, environment: &'a str, why: Option<String>) -> Self {
         let request = body([("pipeline", Some(pipeline.into())), ("why", why.map(Into::into))]);
-        let (object, awaited) = (format!("{pipeline} from {environment}"), Some((Kind::Pipeline, pipeline)));
-        Self { object, awaited, ..Self::new("undeploy", Kind::Environment, environment, Some(request)) }
+        let (object, awaited) =
+            (format!("{pipeline} from {environment}"), Some((Kind::Pipeline, pipeline)));
+        Self {
+            object,
+            awaited,
+            ..Self::new("undeploy", Kind::Environment, environment, Some(request))
+        }
     }
 
     /// Takes the whole course.
@@ -109,10 +128,13 @@ impl<'a> Change<'a> {
         let (client, Self { verb, object, .. }) = (context.client()?, &self);
         let tried = self.send(&client, true).await.map_err(|failure| self.explained(failure))?;
         let impact: ImpactView = views::read(&tried)?;
-        let mut lines: Vec<String> = impact.consequences.iter().map(|it| format!("\n  - {}", it.detail)).collect();
+        let mut lines: Vec<String> =
+            impact.consequences.iter().map(|it| format!("\n  - {}", it.detail)).collect();
         lines.extend((impact.more > 0).then(|| format!("\n  - and {} more", impact.more)));
         if flags.dry_run {
-            context.output.result(&tried, || format!("would {verb} {object}{}\n", lines.concat()))?;
+            context
+                .output
+                .result(&tried, || format!("would {verb} {object}{}\n", lines.concat()))?;
             return Ok(Exit::Done);
         }
         let asks = !flags.yes && impact.consequences.iter().any(|it| it.destructive);
@@ -127,7 +149,11 @@ impl<'a> Change<'a> {
         let mut made = self.send(&client, false).await?;
         let mut said = format!("{}ed {object}", verb.trim_end_matches('e'));
         if let Some((kind, name)) = self.awaited {
-            let waited = tokio::time::timeout(flags.timeout.as_duration(), await_leftovers(context, &client, kind, name)).await;
+            let waited = tokio::time::timeout(
+                flags.timeout.as_duration(),
+                await_leftovers(context, &client, kind, name),
+            )
+            .await;
             let ended = waited.map_err(|_| {
                 let detail = format!("{said}, but something is still left after {}", flags.timeout);
                 Failure::new(Exit::TimedOut, "timed_out", detail)
@@ -135,8 +161,10 @@ impl<'a> Change<'a> {
             })?;
             let (left, value) = ended.map_err(|failure| failure.after_change(&said))?;
             if left.unreachable.count > 0 {
-                let (count, names) =
-                    (human::count(left.unreachable.count, "unreachable target"), left.unreachable.names.join(", "));
+                let (count, names) = (
+                    human::count(left.unreachable.count, "unreachable target"),
+                    left.unreachable.names.join(", "),
+                );
                 said += &format!("; instances on {count} stop when the agent returns: {names}");
             }
             if let Value::Object(fields) = &mut made {
@@ -159,7 +187,8 @@ impl<'a> Change<'a> {
         if self.verb != "rename" || failure.code() != "needed" || self.kind == Kind::Repository {
             return failure;
         }
-        let (hint, noun) = (failure.hint_text().unwrap_or_default().to_owned(), self.kind.nouns().0);
+        let (hint, noun) =
+            (failure.hint_text().unwrap_or_default().to_owned(), self.kind.nouns().0);
         failure.hint(format!(
             "{hint}; the name is part of host names, so to keep serving: create the new {noun}, deploy, move the clients, remove the old one"
         ))
@@ -167,7 +196,12 @@ impl<'a> Change<'a> {
 }
 
 /// Asks until only unreachable targets are left, and returns the last answer.
-async fn await_leftovers(context: &Context, client: &Client, kind: Kind, name: &str) -> Result<(LeftoversView, Value)> {
+async fn await_leftovers(
+    context: &Context,
+    client: &Client,
+    kind: Kind,
+    name: &str,
+) -> Result<(LeftoversView, Value)> {
     let (path, mut stopping) = (["v1", "leftovers", kind.nouns().0, name], 0);
     loop {
         let value = poll::answer(context, || client.get(&path, &[])).await?;
@@ -176,7 +210,10 @@ async fn await_leftovers(context: &Context, client: &Client, kind: Kind, name: &
             return Ok((left, value));
         }
         if std::mem::replace(&mut stopping, left.stopping.count) != stopping {
-            context.output.progress(format!("waiting for instances to stop on {}", human::count(stopping, "target")));
+            context.output.progress(format!(
+                "waiting for instances to stop on {}",
+                human::count(stopping, "target")
+            ));
         }
         tokio::time::sleep(context.pace.events_pause).await;
     }

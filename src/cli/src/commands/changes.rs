@@ -1,4 +1,5 @@
-//! `swell changes`: what changed in a span of time and who changed it, without the routine steps of builds and rollouts.
+//! `swell changes`: what changed in a span of time and who changed it, without the routine steps of
+//! builds and rollouts.
 
 use serde_json::json;
 
@@ -13,7 +14,8 @@ use crate::{
 };
 use swell_api::event::EventView;
 
-/// Pages that are read for each page of changes that is asked for. The server's pages may be short or empty.
+/// Pages that are read for each page of changes that is asked for. The server's pages may be short
+/// or empty.
 const SEARCH_PAGES_MAX: usize = 40;
 
 /// Selection of changes to list.
@@ -40,40 +42,61 @@ pub struct ChangesArgs {
 pub async fn run(context: &Context, args: ChangesArgs) -> Result<Exit> {
     const DAY_MS: u64 = 86_400_000;
     let now = context.now_ms();
-    let resolve = |time: Option<PastTime>| time.map(|time| time.resolve(now, &context.zone)).transpose();
+    let resolve =
+        |time: Option<PastTime>| time.map(|time| time.resolve(now, &context.zone)).transpose();
     let shown = |at| human::date_time(at, &context.zone);
     let until = resolve(args.until)?;
     let since = resolve(args.since)?.unwrap_or(until.unwrap_or(now).saturating_sub(DAY_MS));
     if let Some(until) = until.filter(|until| *until < since) {
-        let failure = Failure::usage(format!("--since is {}, which is after --until, {}", shown(since), shown(until)));
+        let failure = Failure::usage(format!(
+            "--since is {}, which is after --until, {}",
+            shown(since),
+            shown(until)
+        ));
         return Err(failure.hint("swap them, or add the day to each, as in '2027-01-01 02:14'"));
     }
-    let mut query = vec![("order", "newest".to_owned()), ("only", "changes".to_owned()), ("since", since.to_string())];
+    let mut query = vec![
+        ("order", "newest".to_owned()),
+        ("only", "changes".to_owned()),
+        ("since", since.to_string()),
+    ];
     query.extend(until.map(|until| ("until", until.to_string())));
     query.extend(args.by.map(|name| ("by", name)));
     query.extend(args.pipeline.map(|name| ("pipeline", name)));
 
     let pages = SEARCH_PAGES_MAX.saturating_mul(args.limit.div_ceil(PAGE_ITEMS).max(1));
-    let (mut items, unsearched) =
-        context.client()?.search(&["v1", "events"], &query, args.limit.saturating_add(1), pages).await?;
+    let (mut items, unsearched) = context
+        .client()?
+        .search(&["v1", "events"], &query, args.limit.saturating_add(1), pages)
+        .await?;
     let has_more = items.len() > args.limit;
     items.truncate(args.limit);
     let events: Vec<EventView> = views::read_all(&items)?;
     let nothing = match unsearched {
         Some(_) => "no changes among the events that were searched".to_owned(),
-        None => format!("no changes from {} to {}", shown(since), until.map_or_else(|| "now".to_owned(), shown)),
+        None => format!(
+            "no changes from {} to {}",
+            shown(since),
+            until.map_or_else(|| "now".to_owned(), shown)
+        ),
     };
     let row = |event: EventView| {
-        let [summary, why] = [event.summary, event.why.unwrap_or_default()].map(|text| human::one_line(&text, 200));
+        let [summary, why] =
+            [event.summary, event.why.unwrap_or_default()].map(|text| human::one_line(&text, 200));
         [shown(event.at), event.by, summary, why]
     };
-    context.output.result(&json!({ "items": items, "truncated": has_more || unsearched.is_some() }), || {
-        table(["WHEN", "WHO", "WHAT", "WHY"], events.into_iter().map(row), &nothing)
-    })?;
+    context.output.result(
+        &json!({ "items": items, "truncated": has_more || unsearched.is_some() }),
+        || table(["WHEN", "WHO", "WHAT", "WHY"], events.into_iter().map(row), &nothing),
+    )?;
     if has_more {
-        context.output.warn(format!("only the newest {} are listed; raise --limit to see more", args.limit));
+        context
+            .output
+            .warn(format!("only the newest {} are listed; raise --limit to see more", args.limit));
     } else if unsearched.is_some() {
-        context.output.warn("older events were not searched; choose an earlier --until to see them");
+        context
+            .output
+            .warn("older events were not searched; choose an earlier --until to see them");
     }
     Ok(Exit::Done)
 }

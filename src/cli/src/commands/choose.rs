@@ -19,20 +19,30 @@ pub fn named_environment(context: &Context, given: Option<String>) -> Option<Str
 }
 
 /// The environment to use: `--env`, else the setting, else the only one that exists.
-pub async fn environment(context: &Context, client: &Client, given: Option<String>) -> Result<String> {
+pub async fn environment(
+    context: &Context,
+    client: &Client,
+    given: Option<String>,
+) -> Result<String> {
     if let Some(name) = named_environment(context, given) {
         return Ok(name);
     }
-    let all: Vec<EnvironmentView> = views::read_all(&client.list_all(&["v1", "environments"], &[]).await?)?;
+    let all: Vec<EnvironmentView> =
+        views::read_all(&client.list_all(&["v1", "environments"], &[]).await?)?;
     let names: Vec<String> = all.into_iter().map(|environment| environment.name).collect();
     match names.as_slice() {
         [only] => Ok(only.clone()),
-        [] => Err(Failure::usage("there is no environment").hint("create one with `swell env create production`")),
+        [] => Err(Failure::usage("there is no environment")
+            .hint("create one with `swell env create production`")),
         [first, ..] => {
             let failure = Failure::new(
                 Exit::Usage,
                 "ambiguous",
-                format!("--env is required: there are {} environments: {}", names.len(), names.join(", ")),
+                format!(
+                    "--env is required: there are {} environments: {}",
+                    names.len(),
+                    names.join(", ")
+                ),
             );
             pick(&names, failure.hint(format!("add --env {first}")))
         }
@@ -59,7 +69,8 @@ pub fn pick(choices: &[String], otherwise: Failure) -> Result<String> {
         eprintln!("  {}) {choice}", number + 1);
     }
     let answer = ask("choose: ")?;
-    let by_number = answer.parse::<usize>().ok().and_then(|number| choices.get(number.checked_sub(1)?));
+    let by_number =
+        answer.parse::<usize>().ok().and_then(|number| choices.get(number.checked_sub(1)?));
     by_number.or_else(|| choices.iter().find(|choice| **choice == answer)).cloned().ok_or(otherwise)
 }
 
@@ -79,7 +90,9 @@ pub fn confirm(question: &str, yes: bool) -> Result<()> {
         return Ok(());
     }
     let refused = Failure::usage(format!("not confirmed: {question}")).hint("add --yes to confirm");
-    if !io::stdin().is_terminal() || !matches!(ask(&format!("{question}? [y/N] "))?.as_str(), "y" | "Y" | "yes") {
+    if !io::stdin().is_terminal()
+        || !matches!(ask(&format!("{question}? [y/N] "))?.as_str(), "y" | "Y" | "yes")
+    {
         return Err(refused);
     }
     Ok(())
@@ -98,8 +111,12 @@ pub fn release(pipeline: &str, text: &str) -> Result<String> {
 }
 
 /// The deployments of one pipeline or all, by environment.
-pub async fn deployments(client: &Client, pipeline: Option<&str>) -> Result<Vec<(DeploymentView, Value)>> {
-    let wanted: Vec<(&str, String)> = pipeline.map(|pipeline| ("pipeline", pipeline.to_owned())).into_iter().collect();
+pub async fn deployments(
+    client: &Client,
+    pipeline: Option<&str>,
+) -> Result<Vec<(DeploymentView, Value)>> {
+    let wanted: Vec<(&str, String)> =
+        pipeline.map(|pipeline| ("pipeline", pipeline.to_owned())).into_iter().collect();
     let values = client.list_all(&["v1", "deployments"], &wanted).await?;
     values.into_iter().map(|value| Ok((views::read::<DeploymentView>(&value)?, value))).collect()
 }

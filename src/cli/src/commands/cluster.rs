@@ -63,16 +63,22 @@ pub enum ClusterCommand {
 /// Runs `swell cluster`.
 pub async fn run(context: &Context, command: ClusterCommand) -> Result<Exit> {
     match command {
-        ClusterCommand::Init(_) => {
-            Err(Failure::new(Exit::Failed, "role", "a role was passed to the client; this is a bug in swell"))
-        }
+        ClusterCommand::Init(_) => Err(Failure::new(
+            Exit::Failed,
+            "role",
+            "a role was passed to the client; this is a bug in swell",
+        )),
         ClusterCommand::Token(args) => cluster_identity::token(context, args).await,
         ClusterCommand::Ca(command) => cluster_identity::authority(context, command).await,
         ClusterCommand::Status => status(context).await,
         ClusterCommand::Leave(args) => members::leave(context, args).await,
-        ClusterCommand::Remove { server, args } => members::remove(context, server.as_str(), args).await,
+        ClusterCommand::Remove { server, args } => {
+            members::remove(context, server.as_str(), args).await
+        }
         ClusterCommand::TransferLeader { server } => members::transfer(context, server).await,
-        ClusterCommand::RaiseFeatureLevel { level } => members::raise_feature_level(context, level).await,
+        ClusterCommand::RaiseFeatureLevel { level } => {
+            members::raise_feature_level(context, level).await
+        }
         ClusterCommand::Recover(args) => recover::run(context, None, args).await,
         ClusterCommand::SealKey(command) => backup::seal_key(context, command).await,
     }
@@ -89,22 +95,34 @@ async fn status(context: &Context) -> Result<Exit> {
         fields.extend(surveyed);
     }
     // A follower names its last leader until there is another.
-    let works = cluster.leader.is_some() && cluster.stopped.is_none() && members.failure_tolerance.is_some();
+    let works = cluster.leader.is_some()
+        && cluster.stopped.is_none()
+        && members.failure_tolerance.is_some();
     let exit = if works { Exit::Done } else { Exit::Unreachable };
-    // A server that is not ready answers with an error; the leader, read above, decides the exit code.
+    // A server that is not ready answers with an error; the leader, read above, decides the exit
+    // code.
     let ready = client.get_once(&["readyz"]).await.ok();
     if let (Value::Object(fields), Some(ready)) = (&mut value, &ready) {
         fields.insert("ready".to_owned(), ready.get("ready").cloned().unwrap_or(json!(false)));
     }
-    let is_ready = ready.as_ref().map(views::read::<ReadyView>).transpose()?.is_some_and(|answer| answer.ready);
+    let is_ready = ready
+        .as_ref()
+        .map(views::read::<ReadyView>)
+        .transpose()?
+        .is_some_and(|answer| answer.ready);
     context.output.result(&value, || {
         info([
-            ("server", format!("{} at {}, version {}", cluster.server, client.addr(), cluster.version)),
+            (
+                "server",
+                format!("{} at {}, version {}", cluster.server, client.addr(), cluster.version),
+            ),
             ("ready", if is_ready { "yes" } else { "no" }.to_owned()),
             ("stopped", cluster.stopped.unwrap_or_default()),
             (
                 "leader",
-                or_dash(cluster.leader.map(|leader| format!("server {leader}, term {}, epoch {}", cluster.term, cluster.epoch))),
+                or_dash(cluster.leader.map(|leader| {
+                    format!("server {leader}, term {}, epoch {}", cluster.term, cluster.epoch)
+                })),
             ),
             (
                 "applied",

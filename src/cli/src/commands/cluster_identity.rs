@@ -33,13 +33,16 @@ pub struct JoinTokenArgs {
     /// Zone that agents may name, or * for any; repeat it for each zone [default: default]
     #[arg(long = "zone", value_name = "NAME")]
     pub zones: Vec<String>,
-    /// Label that runners get, or that agents may give themselves, with * for any value; repeat it for each label and value
+    /// Label that runners get, or that agents may give themselves, with * for any value; repeat it
+    /// for each label and value
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = key_value)]
     pub labels: Vec<(String, String)>,
-    /// Address that agents may name; repeat it for each address [default: the one that each connects from]
+    /// Address that agents may name; repeat it for each address [default: the one that each
+    /// connects from]
     #[arg(long = "address", value_name = "IP")]
     pub addresses: Vec<IpAddr>,
-    /// Let agents be regional caches, which can read every artifact that is deployed in their region
+    /// Let agents be regional caches, which can read every artifact that is deployed in their
+    /// region
     #[arg(long)]
     pub cache: bool,
     /// Environment whose routes gateways get; repeat it for each environment
@@ -74,7 +77,10 @@ pub enum AuthorityCommand {
 pub async fn token(context: &Context, args: JoinTokenArgs) -> Result<Exit> {
     let mut labels: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let cache_label = args.cache.then(|| (CACHE_LABEL.to_owned(), true.to_string()));
-    args.labels.into_iter().chain(cache_label).for_each(|(name, value)| labels.entry(name).or_default().push(value));
+    args.labels
+        .into_iter()
+        .chain(cache_label)
+        .for_each(|(name, value)| labels.entry(name).or_default().push(value));
     let body = json!({
         "role": args.role, "uses": args.uses, "lifetime_ms": args.ttl.map(|ttl| ttl.0), "why": args.why,
         "regions": args.regions, "zones": args.zones, "labels": labels, "addresses": args.addresses,
@@ -82,7 +88,10 @@ pub async fn token(context: &Context, args: JoinTokenArgs) -> Result<Exit> {
     });
     let value = context.client()?.post(&["v1", "join-tokens"], &body).await?;
     let TokenView { id, token, role, expires_at, .. } = views::read(&value)?;
-    let (machines, until) = (human::count(u64::from(args.uses), role.name()), human::date_time(expires_at, &context.zone));
+    let (machines, until) = (
+        human::count(u64::from(args.uses), role.name()),
+        human::date_time(expires_at, &context.zone),
+    );
     context
         .output
         .progress(format!("created join token {id} for {machines}, valid until {until}; start each with --join and this line"));
@@ -96,7 +105,8 @@ pub async fn authority(context: &Context, command: AuthorityCommand) -> Result<E
     let (value, is_pem) = match command {
         AuthorityCommand::Show { pem } => (client.get(&["v1", "cluster", "ca"], &[]).await?, pem),
         AuthorityCommand::Rotate { why } => {
-            let value = client.post(&["v1", "cluster", "ca", "rotate"], &json!({ "why": why })).await?;
+            let value =
+                client.post(&["v1", "cluster", "ca", "rotate"], &json!({ "why": why })).await?;
             context.output.progress(
                 "Machines stop trusting the former CA within a day. Replace your join tokens: those from before are refused.\n\
                  Take a backup now, since earlier ones have only that CA.",
@@ -104,13 +114,18 @@ pub async fn authority(context: &Context, command: AuthorityCommand) -> Result<E
             (value, false)
         }
     };
-    let AuthorityView { number, hash, certificate, created_at, unconfirmed_servers } = views::read(&value)?;
+    let AuthorityView { number, hash, certificate, created_at, unconfirmed_servers } =
+        views::read(&value)?;
     for (id, name) in unconfirmed_servers.into_iter().flatten() {
         context.output.error_line(format!(
             "server {id} ({name}) may still trust the former CA; if that was stolen, run `swell cluster remove {id}` before it returns"
         ));
     }
-    let facts = [("hash", hash), ("number", number.to_string()), ("created", human::date_time(created_at, &context.zone))];
+    let facts = [
+        ("hash", hash),
+        ("number", number.to_string()),
+        ("created", human::date_time(created_at, &context.zone)),
+    ];
     context.output.result(&value, || if is_pem { certificate } else { info(facts) })?;
     Ok(Exit::Done)
 }

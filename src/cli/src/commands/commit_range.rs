@@ -23,7 +23,8 @@ impl CommitRange {
         if from.pipeline != to.pipeline {
             return Ok(Self::Unknown("the releases are of different pipelines".to_owned()));
         }
-        let (added, dropped) = tokio::try_join!(only_in(client, to, from), only_in(client, from, to))?;
+        let (added, dropped) =
+            tokio::try_join!(only_in(client, to, from), only_in(client, from, to))?;
         Ok(match added.unavailable.clone().or_else(|| dropped.unavailable.clone()) {
             Some(why) => Self::Unknown(why),
             None => Self::Known { to: to.id.clone(), added, dropped },
@@ -46,14 +47,22 @@ impl CommitRange {
     /// A paragraph for each direction that has commits.
     pub fn text(&self) -> String {
         match self {
-            Self::Known { to, added, dropped } => paragraph(to, "adds", added) + &paragraph(to, "drops", dropped),
-            Self::Unknown(why) => format!("\ncommits are not listed: {}\n", human::one_line(why, 300)),
+            Self::Known { to, added, dropped } => {
+                paragraph(to, "adds", added) + &paragraph(to, "drops", dropped)
+            }
+            Self::Unknown(why) => {
+                format!("\ncommits are not listed: {}\n", human::one_line(why, 300))
+            }
         }
     }
 }
 
 /// The commits that `release` has and `other` lacks.
-async fn only_in(client: &Client, release: &ReleaseView, other: &ReleaseView) -> Result<CommitsView> {
+async fn only_in(
+    client: &Client,
+    release: &ReleaseView,
+    other: &ReleaseView,
+) -> Result<CommitsView> {
     if release.commit == other.commit {
         return Ok(CommitsView { commits: Vec::new(), more: false, unavailable: None });
     }
@@ -66,8 +75,17 @@ fn paragraph(release: &str, verb: &str, CommitsView { commits, more, .. }: &Comm
         return String::new();
     }
     let clean = |text: &str, chars_max| human::one_line(&human::printable(text), chars_max);
-    let row = |commit: &CommitView| [human::short(&commit.id).to_owned(), clean(&commit.author, 40), clean(&commit.subject, 120)];
+    let row = |commit: &CommitView| {
+        [
+            human::short(&commit.id).to_owned(),
+            clean(&commit.author, 40),
+            clean(&commit.subject, 120),
+        ]
+    };
     let count = human::count(commits.len() as u64, "commit");
     let count = if *more { format!("more than {count}; these are the newest") } else { count };
-    format!("\n{release} {verb} {count}:\n{}", table(["COMMIT", "AUTHOR", "SUBJECT"], commits.iter().map(row), ""))
+    format!(
+        "\n{release} {verb} {count}:\n{}",
+        table(["COMMIT", "AUTHOR", "SUBJECT"], commits.iter().map(row), "")
+    )
 }

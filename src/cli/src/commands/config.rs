@@ -30,15 +30,23 @@ pub fn run(context: &Context, command: ConfigCommand) -> Result<Exit> {
         .map(|setting| json!({ "key": setting.key, "value": setting.value, "origin": setting.origin.to_string() }))
         .collect();
     context.output.result(&json!({ "items": items }), || {
-        let about = |key: &str| KEYS.iter().find(|known| known.name == key).map_or("", |known| known.about).to_owned();
+        let about = |key: &str| {
+            KEYS.iter().find(|known| known.name == key).map_or("", |known| known.about).to_owned()
+        };
         if origin {
             let row = |setting: &crate::config::Setting| {
-                [setting.key.to_owned(), or_dash(setting.value.clone()), setting.origin.to_string(), about(setting.key)]
+                [
+                    setting.key.to_owned(),
+                    or_dash(setting.value.clone()),
+                    setting.origin.to_string(),
+                    about(setting.key),
+                ]
             };
             table(["KEY", "VALUE", "ORIGIN", "DESCRIPTION"], settings.iter().map(row), "")
         } else {
-            let row =
-                |setting: &crate::config::Setting| [setting.key.to_owned(), or_dash(setting.value.clone()), about(setting.key)];
+            let row = |setting: &crate::config::Setting| {
+                [setting.key.to_owned(), or_dash(setting.value.clone()), about(setting.key)]
+            };
             table(["KEY", "VALUE", "DESCRIPTION"], settings.iter().map(row), "")
         }
     })?;

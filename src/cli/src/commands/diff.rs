@@ -1,4 +1,5 @@
-//! `swell diff`: the differences between two releases: commit, artifact, the keys of the pipeline file, and the commits between them.
+//! `swell diff`: the differences between two releases: commit, artifact, the keys of the pipeline
+//! file, and the commits between them.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +78,11 @@ fn changes(from: &Value, to: &Value) -> Vec<Change> {
     for (name, field) in [("commit", "commit"), ("ref", "git_ref"), ("artifact", "artifact")] {
         let (from, to) = (&from[field], &to[field]);
         if from != to {
-            changes.push(Change { path: name.to_owned(), from: Some(from.clone()), to: Some(to.clone()) });
+            changes.push(Change {
+                path: name.to_owned(),
+                from: Some(from.clone()),
+                to: Some(to.clone()),
+            });
         }
     }
     let (before, after) = (flat(&from["file"]), flat(&to["file"]));
@@ -100,7 +105,9 @@ fn flat(value: &Value) -> BTreeMap<String, Value> {
     while let Some((path, value)) = open.pop() {
         match value {
             Value::Object(fields) if !fields.is_empty() => {
-                let below = |name: &String| if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+                let below = |name: &String| {
+                    if path.is_empty() { name.clone() } else { format!("{path}.{name}") }
+                };
                 open.extend(fields.iter().map(|(name, value)| (below(name), value)));
             }
             Value::Null => {}
@@ -119,10 +126,18 @@ mod tests {
     #[test]
     fn differences_are_listed_by_path_of_keys() {
         let release = |commit: &str, file: Value| json!({ "commit": commit, "file": file });
-        let from = release("a", json!({ "build": { "run": "make" }, "service": { "api": { "env": { "LOG": "info" } } } }));
-        let to =
-            release("b", json!({ "build": { "run": "make" }, "service": { "api": { "env": { "LOG": "warn", "X": "1" } } } }));
-        let found: Vec<_> = changes(&from, &to).into_iter().map(|change| (change.path, change.from, change.to)).collect();
+        let from = release(
+            "a",
+            json!({ "build": { "run": "make" }, "service": { "api": { "env": { "LOG": "info" } } } }),
+        );
+        let to = release(
+            "b",
+            json!({ "build": { "run": "make" }, "service": { "api": { "env": { "LOG": "warn", "X": "1" } } } }),
+        );
+        let found: Vec<_> = changes(&from, &to)
+            .into_iter()
+            .map(|change| (change.path, change.from, change.to))
+            .collect();
         let expected = [
             ("commit".to_owned(), Some(json!("a")), Some(json!("b"))),
             ("service.api.env.LOG".to_owned(), Some(json!("info")), Some(json!("warn"))),

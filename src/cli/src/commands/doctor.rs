@@ -19,8 +19,8 @@ use swell_api::{
 };
 use swell_model::token::EXPIRY_WARNING;
 
-/// Runs `swell doctor`. Exit code 1 if a check failed. What builds and services need of this machine counts only for root, since nobody else
-/// can run them.
+/// Runs `swell doctor`. Exit code 1 if a check failed. What builds and services need of this
+/// machine counts only for root, since nobody else can run them.
 pub async fn run(context: &Context) -> Result<Exit> {
     let checks = match context.client() {
         Ok(client) => of_server(context, &client).await,
@@ -28,11 +28,17 @@ pub async fn run(context: &Context) -> Result<Exit> {
     };
     let isolation = context.hooks.isolation;
     let of_machine = tokio::task::spawn_blocking(isolation).await;
-    let machine = of_machine.map_err(|error| Failure::new(Exit::Failed, "doctor", error.to_string()))?;
+    let machine =
+        of_machine.map_err(|error| Failure::new(Exit::Failed, "doctor", error.to_string()))?;
     let is_ok = is_ok(&checks, &machine, nix::unistd::geteuid().is_root());
     context.output.result(&json!({ "ok": is_ok, "checks": checks, "machine": machine }), || {
-        let lines = |checks: &[Check]| checks.iter().map(|check| line(context, check)).collect::<String>();
-        format!("{}\nTo run builds or services on this machine:\n{}", lines(&checks), lines(&machine))
+        let lines =
+            |checks: &[Check]| checks.iter().map(|check| line(context, check)).collect::<String>();
+        format!(
+            "{}\nTo run builds or services on this machine:\n{}",
+            lines(&checks),
+            lines(&machine)
+        )
     })?;
     Ok(if is_ok { Exit::Done } else { Exit::Failed })
 }
@@ -47,24 +53,35 @@ fn line(context: &Context, check: &Check) -> String {
         (true, Some(_)) => "warn".to_owned(),
         (false, _) => context.output.paint(Tone::Bad, "FAIL"),
     };
-    let hint =
-        check.hint.as_ref().filter(|hint| !hint.is_empty()).map(|hint| format!("\n      hint: {hint}")).unwrap_or_default();
+    let hint = check
+        .hint
+        .as_ref()
+        .filter(|hint| !hint.is_empty())
+        .map(|hint| format!("\n      hint: {hint}"))
+        .unwrap_or_default();
     format!("{mark}  {}: {}{hint}\n", check.name, check.detail)
 }
 
 async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
-    let origin = context.settings.get("addr").map(|setting| setting.origin.to_string()).unwrap_or_default();
+    let origin =
+        context.settings.get("addr").map(|setting| setting.origin.to_string()).unwrap_or_default();
     let mut checks = Vec::new();
     let began = std::time::Instant::now();
     // A server that is not ready answers 503; the first check is only that it answers.
-    let ready = client.stream(&["readyz"], &[("verbose", "1".to_owned())], reqwest::header::HeaderMap::new()).await;
+    let ready = client
+        .stream(&["readyz"], &[("verbose", "1".to_owned())], reqwest::header::HeaderMap::new())
+        .await;
     match &ready {
         Err(failure) if failure.code() == "unreachable" => {
             checks.push(Check::from_failure("server", failure));
             return checks;
         }
         _ => {
-            let detail = format!("{} ({origin}) answered in {} ms", client.addr(), began.elapsed().as_millis());
+            let detail = format!(
+                "{} ({origin}) answered in {} ms",
+                client.addr(),
+                began.elapsed().as_millis()
+            );
             checks.push(Check::passed("server", detail));
         }
     }
@@ -75,11 +92,19 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
     {
         checks.push(version(&cluster.version));
         checks.extend(members::checks(client).await);
-        checks.extend(cluster.machine_token_expires_at.map(|at| machine_tokens(at.saturating_sub(context.now_ms()))));
+        checks.extend(
+            cluster
+                .machine_token_expires_at
+                .map(|at| machine_tokens(at.saturating_sub(context.now_ms()))),
+        );
         let (targets, connected) = (u64::from(cluster.targets), cluster.targets_connected);
         let seen = format!("{connected} of {targets} connected");
         checks.push(if connected < targets {
-            Check::failed("targets", seen, "`swell fleet ls --connected false` lists the others; check `swell agent` there")
+            Check::failed(
+                "targets",
+                seen,
+                "`swell fleet ls --connected false` lists the others; check `swell agent` there",
+            )
         } else {
             Check::passed("targets", seen)
         });
@@ -89,7 +114,11 @@ async fn of_server(context: &Context, client: &Client) -> Vec<Check> {
         checks.extend(backup::checks(context, client).await);
         let runners = cluster.runners;
         checks.push(if runners == 0 {
-            Check::failed("runners", "none registered, so builds stay queued", "start `swell runner`, or a server with --runner")
+            Check::failed(
+                "runners",
+                "none registered, so builds stay queued",
+                "start `swell runner`, or a server with --runner",
+            )
         } else {
             Check::passed("runners", format!("{runners} registered"))
         });
@@ -103,7 +132,8 @@ async fn services(client: &Client) -> Vec<Check> {
         Ok(deployments) => deployments,
         Err(failure) => return vec![Check::from_failure("services", &failure)],
     };
-    let failed: Vec<Check> = deployments.iter().filter_map(|(deployment, _)| failed_service(deployment)).collect();
+    let failed: Vec<Check> =
+        deployments.iter().filter_map(|(deployment, _)| failed_service(deployment)).collect();
     if failed.is_empty() {
         vec![Check::passed("services", format!("{} deployed, none broken", deployments.len()))]
     } else {
@@ -114,10 +144,16 @@ async fn services(client: &Client) -> Vec<Check> {
 fn failed_service(deployment: &DeploymentView) -> Option<Check> {
     let DeploymentView { pipeline, environment, .. } = deployment;
     if deployment.health.state.is_broken() {
-        return Some(Check::failed("services", health::sentence(deployment), format!("run `swell why {pipeline}`")));
+        return Some(Check::failed(
+            "services",
+            health::sentence(deployment),
+            format!("run `swell why {pipeline}`"),
+        ));
     }
     let (detail, rollout) = health::failed_first_deploy(deployment)?;
-    let hint = format!("run `swell why {rollout}`; if it is not to run there, `swell undeploy {pipeline} --env {environment}`");
+    let hint = format!(
+        "run `swell why {rollout}`; if it is not to run there, `swell undeploy {pipeline} --env {environment}`"
+    );
     Some(Check::failed("services", detail, hint))
 }
 
@@ -147,8 +183,15 @@ async fn readiness(answer: Result<reqwest::Response>) -> Vec<Check> {
 }
 
 async fn token(context: &Context, client: &Client) -> Check {
-    match client.get_once(&["v1", "whoami"]).await.and_then(|value| views::read::<WhoamiView>(&value)) {
-        Ok(who) => Check::passed("token", format!("you are {}:{} ({})", who.role, who.name, whoami::token(context, &who))),
+    match client
+        .get_once(&["v1", "whoami"])
+        .await
+        .and_then(|value| views::read::<WhoamiView>(&value))
+    {
+        Ok(who) => Check::passed(
+            "token",
+            format!("you are {}:{} ({})", who.role, who.name, whoami::token(context, &who)),
+        ),
         Err(failure) if !client.has_token() => Check::failed(
             "token",
             format!("no token for this server ({})", failure.code()),
@@ -164,8 +207,7 @@ fn machine_tokens(left_ms: u64) -> Check {
     if left_ms > EXPIRY_WARNING.0 {
         return Check::passed("tokens of machines", detail);
     }
-    let hint =
-        "`swell token ls --state expiring` lists them; renew them with `swell token renew`, and revoke those that were replaced";
+    let hint = "`swell token ls --state expiring` lists them; renew them with `swell token renew`, and revoke those that were replaced";
     Check::failed("tokens of machines", detail, hint)
 }
 
@@ -174,7 +216,11 @@ fn version(server: &str) -> Check {
     if server == client {
         Check::passed("version", format!("client and server are both {client}"))
     } else {
-        Check::failed("version", format!("client {client}, server {server}"), "install the same version on both")
+        Check::failed(
+            "version",
+            format!("client {client}, server {server}"),
+            "install the same version on both",
+        )
     }
 }
 
@@ -184,8 +230,10 @@ mod tests {
 
     #[test]
     fn machine_that_cannot_run_builds_is_fine_for_a_person_who_uses_a_server() {
-        let (passed, failed) =
-            (vec![Check::passed("server", "answered")], vec![Check::failed("root", "running as user 1000", "")]);
+        let (passed, failed) = (
+            vec![Check::passed("server", "answered")],
+            vec![Check::failed("root", "running as user 1000", "")],
+        );
         assert!(is_ok(&passed, &failed, false));
         assert!(!is_ok(&passed, &failed, true) && !is_ok(&failed, &passed, false));
     }

@@ -150,7 +150,10 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
                 ("selector", Some(json!(selector))),
                 ("min_bake", args.min_bake.map(|bake| json!(bake))),
                 ("max_first_wave", args.max_first_wave.map(|most| json!(most))),
-                ("pause_inconclusive", args.inconclusive.map(|action| json!(action == Inconclusive::Pause))),
+                (
+                    "pause_inconclusive",
+                    args.inconclusive.map(|action| json!(action == Inconclusive::Pause)),
+                ),
             ]);
             done(context, client.post(&["v1", "environments"], &request).await?)
         }
@@ -160,31 +163,47 @@ pub async fn run(context: &Context, command: EnvCommand) -> Result<Exit> {
                 ("selector", (args.select_all || !selector.is_empty()).then(|| json!(selector))),
                 ("min_bake", args.min_bake.map(|bake| json!(bake))),
                 ("max_first_wave", args.max_first_wave.map(|most| json!(most))),
-                ("pause_inconclusive", args.inconclusive.map(|action| json!(action == Inconclusive::Pause))),
+                (
+                    "pause_inconclusive",
+                    args.inconclusive.map(|action| json!(action == Inconclusive::Pause)),
+                ),
             ]);
             Change::edit(Kind::Environment, &args.name, request).run(context, args.flags).await
         }
         EnvCommand::Rename { name, new_name, flags } => {
             Change::rename(Kind::Environment, &name, &new_name).run(context, flags).await
         }
-        EnvCommand::Rm { name, flags } => Change::remove(Kind::Environment, &name).run(context, flags).await,
+        EnvCommand::Rm { name, flags } => {
+            Change::remove(Kind::Environment, &name).run(context, flags).await
+        }
         EnvCommand::Freeze { name, why } => {
             if why.trim().is_empty() {
-                let failure = Failure::usage("--why is required: everyone who cannot deploy sees it");
+                let failure =
+                    Failure::usage("--why is required: everyone who cannot deploy sees it");
                 return Err(failure.hint(format!("run `swell env freeze {name} --why TEXT`")));
             }
-            done(context, client.post(&["v1", "environments", &name, "freeze"], &json!({ "why": why })).await?)
+            done(
+                context,
+                client
+                    .post(&["v1", "environments", &name, "freeze"], &json!({ "why": why }))
+                    .await?,
+            )
         }
-        EnvCommand::Protect(args) => {
-            done(context, client.post(&["v1", "environments", &args.name, "protection"], &args.request()).await?)
+        EnvCommand::Protect(args) => done(
+            context,
+            client.post(&["v1", "environments", &args.name, "protection"], &args.request()).await?,
+        ),
+        EnvCommand::Unprotect { name } => done(
+            context,
+            client.post(&["v1", "environments", &name, "protection"], &json!({})).await?,
+        ),
+        EnvCommand::Window(command) => {
+            done(context, protect::change_window(&client, command).await?)
         }
-        EnvCommand::Unprotect { name } => {
-            done(context, client.post(&["v1", "environments", &name, "protection"], &json!({})).await?)
-        }
-        EnvCommand::Window(command) => done(context, protect::change_window(&client, command).await?),
-        EnvCommand::Unfreeze { name } => {
-            done(context, client.post(&["v1", "environments", &name, "unfreeze"], &json!({})).await?)
-        }
+        EnvCommand::Unfreeze { name } => done(
+            context,
+            client.post(&["v1", "environments", &name, "unfreeze"], &json!({})).await?,
+        ),
         EnvCommand::Unquarantine { name, release } => {
             let path = ["v1", "environments", &name, "quarantine", &release, "clear"];
             done(context, client.post(&path, &json!({})).await?)
@@ -196,14 +215,26 @@ async fn list(context: &Context, client: &Client) -> Result<Exit> {
     let items = client.list_all(&["v1", "environments"], &[]).await?;
     let environments: Vec<EnvironmentView> = views::read_all(&items)?;
     let row = |environment: EnvironmentView| {
-        let frozen = environment.frozen.as_ref().map(|freeze| human::attribution(&freeze.by, Some(&freeze.why)));
+        let frozen = environment
+            .frozen
+            .as_ref()
+            .map(|freeze| human::attribution(&freeze.by, Some(&freeze.why)));
         let window = environment.freeze_windows.iter().find(|window| window.active);
         let frozen = frozen.or(window.map(|window| format!("by its window {}", window.name)));
-        [environment.name, environment.members.count.to_string(), labels(&environment.selector), or_dash(frozen)]
+        [
+            environment.name,
+            environment.members.count.to_string(),
+            labels(&environment.selector),
+            or_dash(frozen),
+        ]
     };
     let header = ["ENVIRONMENT", "TARGETS", "SELECTS", "FROZEN"];
     context.output.result(&json!({ "items": items }), || {
-        table(header, environments.into_iter().map(row), "no environments; create one with `swell env create production`")
+        table(
+            header,
+            environments.into_iter().map(row),
+            "no environments; create one with `swell env create production`",
+        )
     })?;
     Ok(Exit::Done)
 }
@@ -220,7 +251,8 @@ async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
         let alerts = health::alerts(&deployments);
         let row = |deployment: DeploymentView| {
             let [releases, state, restarts] = health::columns(context, &deployment);
-            let quarantined: Vec<String> = deployment.quarantined.into_iter().map(|kept| kept.release).collect();
+            let quarantined: Vec<String> =
+                deployment.quarantined.into_iter().map(|kept| kept.release).collect();
             [
                 deployment.pipeline,
                 releases,
@@ -231,7 +263,8 @@ async fn show(context: &Context, client: &Client, name: &str) -> Result<Exit> {
                 or_dash(Some(quarantined.join(" "))),
             ]
         };
-        let header = ["PIPELINE", "RELEASE", "HEALTH", "RESTARTS", "ROLLBACK TO", "ROLLOUT", "QUARANTINED"];
+        let header =
+            ["PIPELINE", "RELEASE", "HEALTH", "RESTARTS", "ROLLBACK TO", "ROLLOUT", "QUARANTINED"];
         text(context, &environment)
             + "\n"
             + &table(header, deployments.into_iter().map(row), "nothing is deployed here")
@@ -247,20 +280,48 @@ fn done(context: &Context, value: Value) -> Result<Exit> {
 }
 
 fn text(context: &Context, environment: &EnvironmentView) -> String {
-    let names: Vec<&str> = environment.members.names.iter().take(NAMED_MAX).map(String::as_str).collect();
+    let names: Vec<&str> =
+        environment.members.names.iter().take(NAMED_MAX).map(String::as_str).collect();
     let more = environment.members.count.saturating_sub(names.len() as u64);
-    let more = if more > 0 && !names.is_empty() { format!(" and {more} more") } else { String::new() };
+    let more =
+        if more > 0 && !names.is_empty() { format!(" and {more} more") } else { String::new() };
     let lines = [
         ("environment", environment.name.clone()),
-        ("selects", if environment.selector.is_empty() { "every target".to_owned() } else { labels(&environment.selector) }),
-        ("targets", format!("{} {}{more}", environment.members.count, names.join(", ")).trim_end().to_owned()),
+        (
+            "selects",
+            if environment.selector.is_empty() {
+                "every target".to_owned()
+            } else {
+                labels(&environment.selector)
+            },
+        ),
+        (
+            "targets",
+            format!("{} {}{more}", environment.members.count, names.join(", "))
+                .trim_end()
+                .to_owned(),
+        ),
         (
             "frozen",
-            environment.frozen.as_ref().map(|freeze| human::attribution(&freeze.by, Some(&freeze.why))).unwrap_or_default(),
+            environment
+                .frozen
+                .as_ref()
+                .map(|freeze| human::attribution(&freeze.by, Some(&freeze.why)))
+                .unwrap_or_default(),
         ),
         ("min bake", environment.min_bake_ms.map(human::setting).unwrap_or_default()),
-        ("first wave", environment.max_first_wave.as_ref().map(|most| format!("at most {most}")).unwrap_or_default()),
-        ("inconclusive", if environment.pause_inconclusive { "pause".to_owned() } else { String::new() }),
+        (
+            "first wave",
+            environment
+                .max_first_wave
+                .as_ref()
+                .map(|most| format!("at most {most}"))
+                .unwrap_or_default(),
+        ),
+        (
+            "inconclusive",
+            if environment.pause_inconclusive { "pause".to_owned() } else { String::new() },
+        ),
     ];
     info(lines.into_iter().chain(protect::lines(context, environment)))
 }

@@ -13,7 +13,8 @@ use crate::{
 };
 use swell_api::{cluster::ClusterView, event::EventView};
 
-/// How many pages the search for the newest events reads, for each page of events that is asked for.
+/// How many pages the search for the newest events reads, for each page of events that is asked
+/// for.
 const SEARCH_PAGES_MAX: usize = 100;
 
 /// Selection of events to print.
@@ -22,7 +23,8 @@ pub struct EventsArgs {
     /// Print new events as they happen
     #[arg(long, short)]
     pub follow: bool,
-    /// Subject of the events, such as rollout/r7, or a kind, such as build/; separate several by commas
+    /// Subject of the events, such as rollout/r7, or a kind, such as build/; separate several by
+    /// commas
     #[arg(long, short, value_name = "SUBJECT")]
     pub subject: Option<String>,
     /// Start after this event, such as 120.3; 0.0 starts with the oldest
@@ -36,23 +38,29 @@ pub struct EventsArgs {
 /// Runs `swell events`.
 pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
     let client = context.client()?;
-    let mut query: Vec<(&str, String)> = args.subject.clone().map(|subject| ("subject", subject)).into_iter().collect();
+    let mut query: Vec<(&str, String)> =
+        args.subject.clone().map(|subject| ("subject", subject)).into_iter().collect();
     // Read before the list, so that no event between the list and the stream is missed.
     let newest = newest_index(&client).await?;
     let (found, is_truncated) = match &args.after {
         Some(after) => {
             query.push(("after", after.clone()));
-            let (found, rest) = client.search(&["v1", "events"], &query, args.limit, PAGES_MAX).await?;
+            let (found, rest) =
+                client.search(&["v1", "events"], &query, args.limit, PAGES_MAX).await?;
             // A stream goes on by itself.
             if let Some(rest) = rest.as_ref().filter(|_| !args.follow) {
-                context.output.warn(format!("later events were not searched; go on with --after {rest}"));
+                context
+                    .output
+                    .warn(format!("later events were not searched; go on with --after {rest}"));
             }
             (found, rest.is_some())
         }
         None => {
             let (found, unsearched) = tail(&client, &query, newest, args.limit).await?;
             if let Some(index) = unsearched {
-                context.output.warn(format!("events up to {index}.0 were not searched; --after 0.0 starts with the oldest"));
+                context.output.warn(format!(
+                    "events up to {index}.0 were not searched; --after 0.0 starts with the oldest"
+                ));
             }
             (found, unsearched.is_some())
         }
@@ -60,7 +68,9 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<Exit> {
     if !args.follow {
         let events: Vec<EventView> = views::read_all(&found)?;
         let value = json!({ "items": found, "truncated": is_truncated });
-        context.output.result(&value, || events.iter().map(|event| line(context, event)).collect())?;
+        context
+            .output
+            .result(&value, || events.iter().map(|event| line(context, event)).collect())?;
         return Ok(Exit::Done);
     }
     for value in &found {
@@ -111,11 +121,18 @@ pub async fn newest_index(client: &Client) -> Result<u64> {
     Ok(index.unwrap_or_default())
 }
 
-/// The newest `limit` events. The API lists forwards, so this starts a little before the end, and further back until it has enough.
-/// Where it gives up before the oldest event, also the log index up to which it has not searched.
-pub async fn tail(client: &Client, query: &[(&str, String)], newest: u64, limit: usize) -> Result<(Vec<Value>, Option<u64>)> {
+/// The newest `limit` events. The API lists forwards, so this starts a little before the end, and
+/// further back until it has enough. Where it gives up before the oldest event, also the log index
+/// up to which it has not searched.
+pub async fn tail(
+    client: &Client,
+    query: &[(&str, String)],
+    newest: u64,
+    limit: usize,
+) -> Result<(Vec<Value>, Option<u64>)> {
     let mut pages_left = SEARCH_PAGES_MAX.saturating_mul(limit.div_ceil(PAGE_ITEMS).max(1));
-    let (mut found, mut searched_from, mut reach) = (Vec::new(), newest, (limit as u64).max(1).saturating_mul(2));
+    let (mut found, mut searched_from, mut reach) =
+        (Vec::new(), newest, (limit as u64).max(1).saturating_mul(2));
     loop {
         let mut from = newest.saturating_sub(reach);
         let mut read = last_after(client, query, from, limit, &mut pages_left).await;
@@ -132,7 +149,8 @@ pub async fn tail(client: &Client, query: &[(&str, String)], newest: u64, limit:
     }
 }
 
-/// The last `limit` events after the log index `from`. None where `pages_left` do not reach the newest.
+/// The last `limit` events after the log index `from`. None where `pages_left` do not reach the
+/// newest.
 async fn last_after(
     client: &Client,
     query: &[(&str, String)],
@@ -140,7 +158,8 @@ async fn last_after(
     limit: usize,
     pages_left: &mut usize,
 ) -> Result<Option<Vec<Value>>> {
-    let mut pages = client.pages(&["v1", "events"], &[query, &[("after", format!("{from}.0"))]].concat());
+    let mut pages =
+        client.pages(&["v1", "events"], &[query, &[("after", format!("{from}.0"))]].concat());
     let mut found = Vec::new();
     while *pages_left > 0
         && let Some(page) = pages.read(PAGE_ITEMS).await?
@@ -160,6 +179,10 @@ pub fn line(context: &Context, event: &EventView) -> String {
         (None, Some(to)) => format!(" {}", context.output.state(to)),
         _ => String::new(),
     };
-    let why = event.why.as_ref().map(|why| format!(": {}", human::one_line(why, 200))).unwrap_or_default();
+    let why = event
+        .why
+        .as_ref()
+        .map(|why| format!(": {}", human::one_line(why, 200)))
+        .unwrap_or_default();
     format!("{when}  {}  {}{change}{why}  ({})\n", event.subject, event.kind, event.by)
 }

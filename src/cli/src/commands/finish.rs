@@ -10,10 +10,18 @@ use crate::{
 };
 
 /// Follows the resource, or detaches from it, and prints it.
-pub async fn started(context: &Context, client: &Client, kind: ResourceKind, value: Value, args: &FollowArgs) -> Result<Exit> {
+pub async fn started(
+    context: &Context,
+    client: &Client,
+    kind: ResourceKind,
+    value: Value,
+    args: &FollowArgs,
+) -> Result<Exit> {
     let resource = FollowedResource::read(kind, &value)?;
     if resource.awaits_approval() && !args.detach {
-        context.output.result(&value, || format!("{}; {}\n", resource.sentence(), resource.waiting().unwrap_or_default()))?;
+        context.output.result(&value, || {
+            format!("{}; {}\n", resource.sentence(), resource.waiting().unwrap_or_default())
+        })?;
         return Ok(Exit::AwaitsApproval);
     }
     if args.detach {

@@ -81,14 +81,21 @@ pub async fn run(context: &Context, command: FlagCommand) -> Result<Exit> {
     let client = context.client()?;
     let (flag, mut request) = match command {
         FlagCommand::Ls { pipeline, env } => {
-            let query = Vec::from_iter(choose::named_environment(context, env).map(|name| ("environment", name)));
-            return list(context, &client.get(&["v1", "pipelines", &pipeline, "flags"], &query).await?);
+            let query = Vec::from_iter(
+                choose::named_environment(context, env).map(|name| ("environment", name)),
+            );
+            return list(
+                context,
+                &client.get(&["v1", "pipelines", &pipeline, "flags"], &query).await?,
+            );
         }
         FlagCommand::Undo(flag) => (flag, json!({ "operation": "undo" })),
         FlagCommand::Rm(flag) => (flag, json!({ "operation": "remove" })),
         FlagCommand::Set(SetArgs { flag, on, off, variants, users, unlist }) => {
             let variants = match on.or(off.then_some(BasisPoints(0))) {
-                Some(on) => json!({ ON: on, OFF: BasisPoints(BasisPoints::ALL.0.saturating_sub(on.0)) }),
+                Some(on) => {
+                    json!({ ON: on, OFF: BasisPoints(BasisPoints::ALL.0.saturating_sub(on.0)) })
+                }
                 None => json!(BTreeMap::from_iter(variants)),
             };
             (
@@ -101,11 +108,16 @@ pub async fn run(context: &Context, command: FlagCommand) -> Result<Exit> {
             )
         }
     };
-    (request["environment"], request["why"]) = (json!(choose::named_environment(context, flag.env)), json!(flag.why));
-    let value = client.post(&["v1", "pipelines", &flag.pipeline, "flags", &flag.name], &request).await?;
-    let changed = views::read::<FlagsView>(&value)?.items.into_iter().find(|listed| listed.name == flag.name);
+    (request["environment"], request["why"]) =
+        (json!(choose::named_environment(context, flag.env)), json!(flag.why));
+    let value =
+        client.post(&["v1", "pipelines", &flag.pipeline, "flags", &flag.name], &request).await?;
+    let changed =
+        views::read::<FlagsView>(&value)?.items.into_iter().find(|listed| listed.name == flag.name);
     context.output.result(&value, || match changed {
-        Some(FlagView { name, environment, summary, .. }) => format!("{name} of {} in {environment}: {summary}\n", flag.pipeline),
+        Some(FlagView { name, environment, summary, .. }) => {
+            format!("{name} of {} in {environment}: {summary}\n", flag.pipeline)
+        }
         None => format!("{} of {} is removed\n", flag.name, flag.pipeline),
     })?;
     Ok(Exit::Done)
@@ -114,11 +126,23 @@ pub async fn run(context: &Context, command: FlagCommand) -> Result<Exit> {
 fn list(context: &Context, value: &Value) -> Result<Exit> {
     let FlagsView { items } = views::read(value)?;
     let row = |flag: FlagView| {
-        let users: Vec<String> = flag.users.iter().map(|(user, variant)| format!("{user}={variant}")).collect();
-        let changed = flag.changed_at.zip(flag.by).map(|(at, by)| format!("{} by {by}", human::ago(at, context.now_ms())));
-        [flag.name, flag.environment, flag.summary, or_dash(Some(human::one_line(&users.join(" "), 60))), or_dash(changed)]
+        let users: Vec<String> =
+            flag.users.iter().map(|(user, variant)| format!("{user}={variant}")).collect();
+        let changed = flag
+            .changed_at
+            .zip(flag.by)
+            .map(|(at, by)| format!("{} by {by}", human::ago(at, context.now_ms())));
+        [
+            flag.name,
+            flag.environment,
+            flag.summary,
+            or_dash(Some(human::one_line(&users.join(" "), 60))),
+            or_dash(changed),
+        ]
     };
     let header = ["FLAG", "ENVIRONMENT", "VALUE", "USERS", "CHANGED"];
-    context.output.result(value, || table(header, items.into_iter().map(row), "no flags; create one with `swell flag set`"))?;
+    context.output.result(value, || {
+        table(header, items.into_iter().map(row), "no flags; create one with `swell flag set`")
+    })?;
     Ok(Exit::Done)
 }

@@ -37,7 +37,8 @@ pub enum FleetCommand {
         #[arg(long, value_name = "TEXT")]
         why: String,
     },
-    /// Includes a cordoned target in rollouts and traffic again, and a drained one in its environments
+    /// Includes a cordoned target in rollouts and traffic again, and a drained one in its
+    /// environments
     Uncordon {
         /// Name of the target
         name: String,
@@ -95,16 +96,25 @@ pub async fn run(context: &Context, command: FleetCommand) -> Result<Exit> {
     let client = context.client()?;
     match command {
         FleetCommand::Ls(args) => list(context, &client, args).await,
-        FleetCommand::Show { name } => print(context, &client.get(&["v1", "targets", &name], &[]).await?),
-        FleetCommand::Cordon { name, why } => {
-            print(context, &client.post(&["v1", "targets", &name, "cordon"], &json!({ "why": why })).await?)
+        FleetCommand::Show { name } => {
+            print(context, &client.get(&["v1", "targets", &name], &[]).await?)
         }
-        FleetCommand::Uncordon { name } => print(context, &client.post(&["v1", "targets", &name, "uncordon"], &json!({})).await?),
-        FleetCommand::Drain { name, why, flags } => Change::drain(&name, why).run(context, flags).await,
+        FleetCommand::Cordon { name, why } => print(
+            context,
+            &client.post(&["v1", "targets", &name, "cordon"], &json!({ "why": why })).await?,
+        ),
+        FleetCommand::Uncordon { name } => {
+            print(context, &client.post(&["v1", "targets", &name, "uncordon"], &json!({})).await?)
+        }
+        FleetCommand::Drain { name, why, flags } => {
+            Change::drain(&name, why).run(context, flags).await
+        }
         FleetCommand::Rename { name, new_name, flags } => {
             Change::rename(Kind::Target, &name, &new_name).run(context, flags).await
         }
-        FleetCommand::Rm { name, flags } => Change::remove(Kind::Target, &name).run(context, flags).await,
+        FleetCommand::Rm { name, flags } => {
+            Change::remove(Kind::Target, &name).run(context, flags).await
+        }
     }
 }
 
@@ -119,12 +129,25 @@ async fn list(context: &Context, client: &Client, args: ListArgs) -> Result<Exit
     let row = |target: TargetView| {
         let state = state(context, &target);
         let place = format!("{}/{}", target.region, target.zone);
-        let runs: Vec<String> = target.running.iter().map(|running| runs(context, running)).collect();
-        [target.name, place, state, or_dash(Some(runs.join(", "))), labels(&target.labels), target.address, target.agent_version]
+        let runs: Vec<String> =
+            target.running.iter().map(|running| runs(context, running)).collect();
+        [
+            target.name,
+            place,
+            state,
+            or_dash(Some(runs.join(", "))),
+            labels(&target.labels),
+            target.address,
+            target.agent_version,
+        ]
     };
     let header = ["TARGET", "REGION/ZONE", "STATE", "RUNS", "LABELS", "ADDRESS", "AGENT"];
     context.output.result(&json!({ "items": items }), || {
-        table(header, targets.into_iter().map(row), "no targets; run `swell agent` on a machine to add it")
+        table(
+            header,
+            targets.into_iter().map(row),
+            "no targets; run `swell agent` on a machine to add it",
+        )
     })?;
     Ok(Exit::Done)
 }
@@ -181,18 +204,28 @@ fn text(context: &Context, target: &TargetView) -> String {
             human::ago(seen.at, now)
         );
         for instance in &seen.instances {
-            let ports: Vec<String> = instance.ports.iter().map(|(name, port)| format!("{name}:{port}")).collect();
+            let ports: Vec<String> =
+                instance.ports.iter().map(|(name, port)| format!("{name}:{port}")).collect();
             let restarts = if instance.restarts > 0 {
                 format!(", restarted {}", human::count(instance.restarts.into(), "time"))
             } else {
                 String::new()
             };
-            out +=
-                &format!("  {} {} {} {}{restarts}\n", instance.service, instance.release, instance.state.name(), ports.join(" "));
+            out += &format!(
+                "  {} {} {} {}{restarts}\n",
+                instance.service,
+                instance.release,
+                instance.state.name(),
+                ports.join(" ")
+            );
         }
         if let Some(failure) = &seen.failure {
-            let failure =
-                FailedTargetView { target: target.name.clone(), reverting: false, at: seen.at, failure: failure.clone() };
+            let failure = FailedTargetView {
+                target: target.name.clone(),
+                reverting: false,
+                at: seen.at,
+                failure: failure.clone(),
+            };
             out += &failed_targets(std::slice::from_ref(&failure));
         }
     }

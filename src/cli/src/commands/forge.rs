@@ -14,7 +14,8 @@ use swell_model::trigger::Provider;
 /// Subcommands of `swell forge`
 #[derive(Debug, clap::Subcommand)]
 pub enum ForgeCommand {
-    /// Registers a forge or replaces all of its settings; pipelines of its repositories then build every branch
+    /// Registers a forge or replaces all of its settings; pipelines of its repositories then build
+    /// every branch
     Set(SetArgs),
     /// Lists the registered forges
     Ls,
@@ -60,7 +61,9 @@ pub async fn run(context: &Context, command: ForgeCommand) -> Result<Exit> {
         ForgeCommand::Set(args) => {
             let forge = client.post(&["v1", "forges"], &json!(args)).await?;
             context.output.result(&forge, || text(std::slice::from_ref(&forge)))?;
-            context.output.progress("its pipelines now build every branch that has their file, and deploy as that says");
+            context.output.progress(
+                "its pipelines now build every branch that has their file, and deploy as that says",
+            );
             if args.hook_secret.is_some() {
                 context.output.progress(format!(
                     "let it send pushes and pull requests to {}/hooks/{}",
@@ -75,7 +78,9 @@ pub async fn run(context: &Context, command: ForgeCommand) -> Result<Exit> {
         }
         ForgeCommand::Rm { name } => {
             client.change(&["v1", "forges", &name], &[], None).await?;
-            context.output.result(&json!({ "removed": name }), || format!("removed forge {name}\n"))?;
+            context
+                .output
+                .result(&json!({ "removed": name }), || format!("removed forge {name}\n"))?;
         }
     }
     Ok(Exit::Done)
@@ -83,7 +88,9 @@ pub async fn run(context: &Context, command: ForgeCommand) -> Result<Exit> {
 
 fn text(forges: &[Value]) -> String {
     let fields = ["name", "provider", "url", "owner", "hook_secret", "token_secret"];
-    let rows = forges.iter().map(|forge| fields.map(|field| forge[field].as_str().unwrap_or("-").to_owned()));
+    let rows = forges
+        .iter()
+        .map(|forge| fields.map(|field| forge[field].as_str().unwrap_or("-").to_owned()));
     table(
         ["FORGE", "PROVIDER", "URL", "OWNER", "HOOK SECRET", "TOKEN SECRET"],
         rows,

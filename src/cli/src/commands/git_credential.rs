@@ -1,4 +1,5 @@
-//! `swell git-credential`: gives git the token for the configured server (gitcredentials(7)), so that it stands in no address.
+//! `swell git-credential`: gives git the token for the configured server (gitcredentials(7)), so
+//! that it stands in no address.
 
 use std::io::{self, BufRead as _, Read as _};
 
@@ -26,7 +27,10 @@ pub fn run(context: &Context, args: GitCredentialArgs) -> Result<Exit> {
     let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     let addr = context.settings.value("addr").unwrap_or_default();
     if args.operation == "get" && addr.split(',').any(|addr| is_for(&request, addr)) {
-        let missing = || Failure::usage(format!("there is no token for {addr}")).hint("store one with `swell login`");
+        let missing = || {
+            Failure::usage(format!("there is no token for {addr}"))
+                .hint("store one with `swell login`")
+        };
         let token = credentials::find(&context.settings, &context.var)?.ok_or_else(missing)?;
         context.output.print(&format!("username=token\npassword={token}\n"))?;
     }
@@ -35,8 +39,12 @@ pub fn run(context: &Context, args: GitCredentialArgs) -> Result<Exit> {
 
 /// Whether git asks about the scheme, host and port of `addr`.
 fn is_for(request: &[String], addr: &str) -> bool {
-    let value = |key: &str| request.iter().rev().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
-    let (Ok(asked), Ok(ours)) = (Url::parse(&format!("{}://{}", value("protocol="), value("host="))), Url::parse(addr)) else {
+    let value = |key: &str| {
+        request.iter().rev().find_map(|line| line.strip_prefix(key)).unwrap_or_default()
+    };
+    let (Ok(asked), Ok(ours)) =
+        (Url::parse(&format!("{}://{}", value("protocol="), value("host="))), Url::parse(addr))
+    else {
         return false;
     };
     !value("host=").contains(['@', '/', '\\', '?', '#']) && asked.origin() == ours.origin()
@@ -48,9 +56,20 @@ mod tests {
 
     #[test]
     fn token_is_given_for_its_server_only() {
-        let asks = |protocol, host| is_for(&[format!("protocol={protocol}"), format!("host={host}")], "https://swell.example/");
+        let asks = |protocol, host| {
+            is_for(
+                &[format!("protocol={protocol}"), format!("host={host}")],
+                "https://swell.example/",
+            )
+        };
         assert!(asks("https", "swell.example") && asks("https", "swell.example:443"));
-        for host in ["", "swell.example:444", "swell.example.evil", "swell.example#.evil", "evil@swell.example"] {
+        for host in [
+            "",
+            "swell.example:444",
+            "swell.example.evil",
+            "swell.example#.evil",
+            "evil@swell.example",
+        ] {
             assert!(!asks("https", host), "{host}");
         }
         assert!(!asks("http", "swell.example"));

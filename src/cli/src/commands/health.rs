@@ -1,26 +1,45 @@
-//! The present health of deployments as text, for every command that shows it. The server judges; this only words it.
+//! The present health of deployments as text, for every command that shows it. The server judges;
+//! this only words it.
 
 use super::or_dash;
 use crate::{context::Context, follow::failed_targets, human, traffic};
 use swell_api::fleet::DeploymentView;
 use swell_model::rollout::RolloutState;
 
-/// The columns RELEASE, HEALTH and RESTARTS. Where targets are not all on the stable release, each release has its number of them.
+/// The columns RELEASE, HEALTH and RESTARTS. Where targets are not all on the stable release, each
+/// release has its number of them.
 pub fn columns(context: &Context, deployment: &DeploymentView) -> [String; 3] {
     let health = &deployment.health;
-    // A target is also healthy while its former instances serve, which says nothing for the release that it tries.
-    let releases = if health.healthy > health.versions.iter().map(|version| version.healthy).sum::<u64>()
+    // A target is also healthy while its former instances serve, which says nothing for the release
+    // that it tries.
+    let releases = if health.healthy
+        > health.versions.iter().map(|version| version.healthy).sum::<u64>()
         && !health.versions.is_empty()
     {
-        let each =
-            health.versions.iter().map(|version| format!("{} ({}/{} ready)", version.release, version.healthy, version.targets));
+        let each = health.versions.iter().map(|version| {
+            format!("{} ({}/{} ready)", version.release, version.healthy, version.targets)
+        });
         each.collect::<Vec<_>>().join(", ")
-    } else if health.versions.iter().all(|version| Some(&version.release) == deployment.stable.as_ref()) {
+    } else if health
+        .versions
+        .iter()
+        .all(|version| Some(&version.release) == deployment.stable.as_ref())
+    {
         or_dash(deployment.stable.clone())
     } else {
-        health.versions.iter().map(|version| format!("{} ({})", version.release, version.targets)).collect::<Vec<_>>().join(", ")
+        health
+            .versions
+            .iter()
+            .map(|version| format!("{} ({})", version.release, version.targets))
+            .collect::<Vec<_>>()
+            .join(", ")
     };
-    let state = format!("{} {}/{}", context.output.state(health.state.name()), health.healthy, health.total);
+    let state = format!(
+        "{} {}/{}",
+        context.output.state(health.state.name()),
+        health.healthy,
+        health.total
+    );
     [releases, state, health.restarts.to_string()]
 }
 
@@ -29,18 +48,32 @@ pub fn sentence(DeploymentView { pipeline, environment, health, .. }: &Deploymen
     format!("{pipeline} in {environment} is {}: {}", health.state.name(), health.summary)
 }
 
-/// A sentence on a deployment that has no release because its last rollout went back, with that rollout, unless another one is open.
+/// A sentence on a deployment that has no release because its last rollout went back, with that
+/// rollout, unless another one is open.
 pub fn failed_first_deploy(deployment: &DeploymentView) -> Option<(String, &str)> {
-    let DeploymentView { pipeline, environment, stable: None, rollout: None, next: None, history, .. } = deployment else {
+    let DeploymentView {
+        pipeline,
+        environment,
+        stable: None,
+        rollout: None,
+        next: None,
+        history,
+        ..
+    } = deployment
+    else {
         return None;
     };
     let last = history.first().filter(|past| past.end == RolloutState::RolledBack)?;
-    let text = format!("{pipeline} does not run in {environment}: its first deploy, of {}, did not succeed", last.release);
+    let text = format!(
+        "{pipeline} does not run in {environment}: its first deploy, of {}, did not succeed",
+        last.release
+    );
     Some((text, last.rollout.as_str()))
 }
 
 fn failed_first_deploy_lines(deployment: &DeploymentView) -> Option<String> {
-    failed_first_deploy(deployment).map(|(text, rollout)| format!("{text}\n  details: swell why {rollout}\n"))
+    failed_first_deploy(deployment)
+        .map(|(text, rollout)| format!("{text}\n  details: swell why {rollout}\n"))
 }
 
 /// A few lines on each deployment that is broken or never came to run, to follow a table.
@@ -49,7 +82,11 @@ pub fn alerts(deployments: &[DeploymentView]) -> String {
     for deployment in deployments.iter().filter(|deployment| deployment.health.state.is_broken()) {
         out += &format!("\n{}\n", sentence(deployment));
         if let Some(failure) = &deployment.health.failure {
-            out += &format!("  {}: {}\n", failure.target, human::one_line(&failure.failure.reason, 200));
+            out += &format!(
+                "  {}: {}\n",
+                failure.target,
+                human::one_line(&failure.failure.reason, 200)
+            );
         }
         out.extend(deployment.health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
         out += &format!("  details: swell why {}\n", deployment.pipeline);
@@ -78,18 +115,32 @@ pub fn explanation(deployment: &DeploymentView, now_ms: u64) -> String {
     let mut out = sentence(deployment) + "\n" + hold_lines(deployment).trim_start();
     out.extend(health.hint.iter().map(|hint| format!("  hint: {hint}\n")));
     for version in &health.versions {
-        out += &format!("  {} on {}, {} healthy\n", version.release, human::count(version.targets, "target"), version.healthy);
+        out += &format!(
+            "  {} on {}, {} healthy\n",
+            version.release,
+            human::count(version.targets, "target"),
+            version.healthy
+        );
     }
     let split = deployment.split.as_ref().and_then(|split| {
-        if traffic::is_on_trial(split) { Some(traffic::sentence(split)) } else { traffic::warm(split, now_ms) }
+        if traffic::is_on_trial(split) {
+            Some(traffic::sentence(split))
+        } else {
+            traffic::warm(split, now_ms)
+        }
     });
-    out.extend(traffic::recent(deployment).into_iter().chain(split).map(|line| format!("  {line}\n")));
+    out.extend(
+        traffic::recent(deployment).into_iter().chain(split).map(|line| format!("  {line}\n")),
+    );
     for rollout in deployment.rollout.iter().chain(&deployment.next) {
         out += &format!("  open rollout: swell why {rollout}\n");
     }
     if let Some(failure) = &health.failure {
         out += &failed_targets(std::slice::from_ref(failure));
-        out += &format!("  more output: swell logs {pipeline} --env {environment} --target {}\n", failure.target);
+        out += &format!(
+            "  more output: swell logs {pipeline} --env {environment} --target {}\n",
+            failure.target
+        );
     }
     out
 }

@@ -14,7 +14,8 @@ use crate::{
 };
 use swell_api::{build::BuildView, rollout::RolloutView};
 
-/// Pages that are searched beyond four for each full one that `--limit` takes. The server looks at up to 500 entries for each.
+/// Pages that are searched beyond four for each full one that `--limit` takes. The server looks at
+/// up to 500 entries for each.
 const SEARCHED_PAGES: usize = 40;
 
 /// `swell history [PIPELINE]`
@@ -33,31 +34,40 @@ pub struct HistoryArgs {
 /// Runs `swell history`.
 pub async fn run(context: &Context, args: HistoryArgs) -> Result<Exit> {
     let client = context.client()?;
-    let mut query: Vec<(&str, String)> = args.pipeline.clone().map(|name| ("pipeline", name)).into_iter().collect();
+    let mut query: Vec<(&str, String)> =
+        args.pipeline.clone().map(|name| ("pipeline", name)).into_iter().collect();
     let pages = args.limit / PAGE_ITEMS * 4 + SEARCHED_PAGES;
     let (builds, older_builds) = match args.env {
         Some(_) => (Vec::new(), None),
         None => client.search(&["v1", "builds"], &query, args.limit, pages).await?,
     };
     query.extend(args.env.clone().map(|name| ("environment", name)));
-    let (rollouts, older_rollouts) = client.search(&["v1", "rollouts"], &query, args.limit, pages).await?;
+    let (rollouts, older_rollouts) =
+        client.search(&["v1", "rollouts"], &query, args.limit, pages).await?;
     let mut items: Vec<(u64, &str, &Value)> = Vec::new();
     items.extend(builds.iter().map(|value| (created_at(value), "build", value)));
     items.extend(rollouts.iter().map(|value| (created_at(value), "rollout", value)));
     items.sort_by_key(|(at, ..)| std::cmp::Reverse(*at));
     items.truncate(args.limit);
     if items.is_empty() {
-        // An empty list of something that does not exist is an error; what was removed may still have a history.
+        // An empty list of something that does not exist is an error; what was removed may still
+        // have a history.
         must_exist(&client, "pipelines", args.pipeline).await?;
         must_exist(&client, "environments", args.env).await?;
     }
-    let rows = items.iter().map(|(_, kind, value)| row(kind, value, context.now_ms())).collect::<Result<Vec<_>>>()?;
-    let value =
-        json!({ "items": items.iter().map(|(_, kind, value)| json!({ "kind": kind, *kind: value })).collect::<Vec<_>>() });
+    let rows = items
+        .iter()
+        .map(|(_, kind, value)| row(kind, value, context.now_ms()))
+        .collect::<Result<Vec<_>>>()?;
+    let value = json!({ "items": items.iter().map(|(_, kind, value)| json!({ "kind": kind, *kind: value })).collect::<Vec<_>>() });
     let header = ["ID", "AGE", "ACTION", "STATE", "RELEASE", "REF/ENV", "BY"];
-    context.output.result(&value, || table(header, rows, "no builds or rollouts; push, or run `swell build PIPELINE`"))?;
+    context.output.result(&value, || {
+        table(header, rows, "no builds or rollouts; push, or run `swell build PIPELINE`")
+    })?;
     if older_builds.or(older_rollouts).is_some() {
-        context.output.warn("older entries were not searched; name a pipeline, or raise --limit by thousands");
+        context.output.warn(
+            "older entries were not searched; name a pipeline, or raise --limit by thousands",
+        );
     }
     Ok(Exit::Done)
 }
@@ -91,5 +101,13 @@ fn row(kind: &str, value: &Value, now: u64) -> Result<[String; 7]> {
     let rollout: RolloutView = views::read(value)?;
     let what = format!("{} {}", rollout.purpose.name(), rollout.pipeline);
     let age = human::ago(rollout.created_at, now);
-    Ok([rollout.id, age, what, rollout.state.to_string(), rollout.release, rollout.environment, rollout.by])
+    Ok([
+        rollout.id,
+        age,
+        what,
+        rollout.state.to_string(),
+        rollout.release,
+        rollout.environment,
+        rollout.by,
+    ])
 }

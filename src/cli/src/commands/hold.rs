@@ -38,11 +38,20 @@ pub async fn run(context: &Context, command: HoldCommand) -> Result<Exit> {
     let client = context.client()?;
     let (Place { pipeline, env }, request, state) = match command {
         HoldCommand::Set { place, why } => (place, Some(json!({ "why": why })), "are on hold"),
-        HoldCommand::Lift(place) => (place, None, "resume with the next release; one that was skipped needs `swell deploy`"),
+        HoldCommand::Lift(place) => {
+            (place, None, "resume with the next release; one that was skipped needs `swell deploy`")
+        }
     };
     let environment = choose::environment(context, &client, env).await?;
-    let value =
-        client.change(&["v1", "environments", &environment, "deployments", &pipeline, "hold"], &[], request.as_ref()).await?;
-    context.output.result(&value, || format!("automatic deploys of {pipeline} to {environment} {state}\n"))?;
+    let value = client
+        .change(
+            &["v1", "environments", &environment, "deployments", &pipeline, "hold"],
+            &[],
+            request.as_ref(),
+        )
+        .await?;
+    context
+        .output
+        .result(&value, || format!("automatic deploys of {pipeline} to {environment} {state}\n"))?;
     Ok(Exit::Done)
 }

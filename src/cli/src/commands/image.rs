@@ -20,7 +20,8 @@ use swell_model::image::ImageName;
 pub enum ImageCommand {
     /// Uploads an image from a file
     Import {
-        /// Tar of `docker save`, or an OCI layout as tar or folder; gzip and Zstandard are understood
+        /// Tar of `docker save`, or an OCI layout as tar or folder; gzip and Zstandard are
+        /// understood
         file: PathBuf,
         #[command(flatten)]
         choice: ImageChoice,
@@ -44,7 +45,8 @@ pub enum ImageCommand {
 /// Flags of `swell image import` and `swell image pull`
 #[derive(Debug, clap::Args)]
 pub struct ImageChoice {
-    /// Name for `image` in swell.toml; it moves from the image that has it [default: the image's own]
+    /// Name for `image` in swell.toml; it moves from the image that has it [default: the image's
+    /// own]
     #[arg(long, value_name = "NAME")]
     name: Option<ImageName>,
     /// Kind of CPU of the runners and targets, such as arm64 [default: that of the server]
@@ -69,13 +71,18 @@ pub async fn run(context: &Context, command: ImageCommand) -> Result<Exit> {
         ImageCommand::Import { file, choice } => {
             let (archive, size) = archive(context, file).await?;
             context.output.progress(format!("sending {}", human::bytes(size)));
-            let image = client.upload(&["v1", "images"], &choice.query(), || body_of(&archive)).await?;
+            let image =
+                client.upload(&["v1", "images"], &choice.query(), || body_of(&archive)).await?;
             show(context, &image, vec![views::read(&image)?])?;
         }
         ImageCommand::Pull { reference, choice } => {
             context.output.progress(format!("pulling {reference}"));
             // As an upload, which lasts for as long as the server is alive.
-            let image = client.upload(&["v1", "image-pulls", reference.as_str()], &choice.query(), || Ok("".into())).await?;
+            let image = client
+                .upload(&["v1", "image-pulls", reference.as_str()], &choice.query(), || {
+                    Ok("".into())
+                })
+                .await?;
             show(context, &image, vec![views::read(&image)?])?;
         }
         ImageCommand::Ls => {
@@ -84,7 +91,9 @@ pub async fn run(context: &Context, command: ImageCommand) -> Result<Exit> {
         }
         ImageCommand::Rm { image } => {
             client.change(&["v1", "images", image.as_str()], &[], None).await?;
-            context.output.result(&json!({ "removed": image }), || format!("removed image {image}\n"))?;
+            context
+                .output
+                .result(&json!({ "removed": image }), || format!("removed image {image}\n"))?;
         }
     }
     Ok(Exit::Done)
@@ -94,11 +103,16 @@ pub async fn run(context: &Context, command: ImageCommand) -> Result<Exit> {
 async fn archive(context: &Context, path: PathBuf) -> Result<(File, u64)> {
     let found = path.metadata().map_err(|error| file_error("read", &path, &error))?;
     if found.is_file() {
-        return Ok((File::open(&path).map_err(|error| file_error("read", &path, &error))?, found.len()));
+        return Ok((
+            File::open(&path).map_err(|error| file_error("read", &path, &error))?,
+            found.len(),
+        ));
     }
     if !path.join("index.json").is_file() {
-        let detail = format!("`{}` is neither a file nor the folder of an OCI layout", path.display());
-        return Err(Failure::usage(detail).hint("write the image to a file, as with `docker save -o FILE IMAGE`"));
+        let detail =
+            format!("`{}` is neither a file nor the folder of an OCI layout", path.display());
+        return Err(Failure::usage(detail)
+            .hint("write the image to a file, as with `docker save -o FILE IMAGE`"));
     }
     let pack = context.hooks.pack;
     let done = tokio::task::spawn_blocking(move || packed(pack, &path, "", 0)).await;
@@ -109,10 +123,20 @@ fn show(context: &Context, value: &Value, mut images: Vec<ImageView>) -> Result<
     images.sort_by(|one, other| one.names.cmp(&other.names));
     let row = |image: ImageView| {
         let imported = human::ago(image.imported_at, context.now_ms());
-        [image.names.join(", "), image.architecture, human::bytes(image.size_bytes), imported, image.digest]
+        [
+            image.names.join(", "),
+            image.architecture,
+            human::bytes(image.size_bytes),
+            imported,
+            image.digest,
+        ]
     };
     let header = ["NAMES", "ARCH", "SIZE", "IMPORTED", "DIGEST"];
-    context
-        .output
-        .result(value, || table(header, images.into_iter().map(row), "no images; add one with `swell image import FILE`"))
+    context.output.result(value, || {
+        table(
+            header,
+            images.into_iter().map(row),
+            "no images; add one with `swell image import FILE`",
+        )
+    })
 }

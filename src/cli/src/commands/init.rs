@@ -36,7 +36,8 @@ pub struct InitArgs {
 
 /// Runs `swell init`.
 pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
-    let folder = std::env::current_dir().map_err(|error| file_error("find", Path::new("."), &error))?;
+    let folder =
+        std::env::current_dir().map_err(|error| file_error("find", Path::new("."), &error))?;
     let root = folder.ancestors().find(|folder| folder.join(".git").exists()).unwrap_or(&folder);
     let path = args.file.unwrap_or_else(|| root.join("swell.toml"));
     let guess = Project { root, ask: &registries::ask }.guess();
@@ -51,18 +52,30 @@ pub fn run(context: &Context, args: InitArgs) -> Result<Exit> {
     let written = options.open(&path).and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => {
-            Failure::usage(format!("`{}` already exists", path.display())).hint("edit it, or overwrite it with --force")
+            Failure::usage(format!("`{}` already exists", path.display()))
+                .hint("edit it, or overwrite it with --force")
         }
         _ => file_error("write", &path, &error),
     })?;
-    let line_of = |key: &str| text.lines().position(|line| line.starts_with(key)).map_or(1, |index| index + 1);
-    let edits: Vec<(usize, &String)> = guess.edits.iter().map(|(key, advice)| (line_of(key), advice)).collect();
-    let listed: Vec<_> = edits.iter().map(|(line, advice)| json!({ "line": line, "advice": advice })).collect();
-    context.output.result(&json!({ "file": path, "kind": guess.kind, "guesses": guess.summary(), "edits": listed }), || {
-        let guesses: String = guess.summary().iter().map(|line| format!("  {line}\n")).collect();
-        let edits: String = edits.iter().map(|(line, advice)| format!("check line {line}: {advice}\n")).collect();
-        format!("wrote {} ({})\n{guesses}{edits}", path.display(), guess.kind)
-    })?;
+    let line_of = |key: &str| {
+        text.lines().position(|line| line.starts_with(key)).map_or(1, |index| index + 1)
+    };
+    let edits: Vec<(usize, &String)> =
+        guess.edits.iter().map(|(key, advice)| (line_of(key), advice)).collect();
+    let listed: Vec<_> =
+        edits.iter().map(|(line, advice)| json!({ "line": line, "advice": advice })).collect();
+    context.output.result(
+        &json!({ "file": path, "kind": guess.kind, "guesses": guess.summary(), "edits": listed }),
+        || {
+            let guesses: String =
+                guess.summary().iter().map(|line| format!("  {line}\n")).collect();
+            let edits: String = edits
+                .iter()
+                .map(|(line, advice)| format!("check line {line}: {advice}\n"))
+                .collect();
+            format!("wrote {} ({})\n{guesses}{edits}", path.display(), guess.kind)
+        },
+    )?;
     context
         .output
         .progress("next: commit it, run `swell repo create NAME` and `swell pipeline create NAME --repo NAME`, and push");
@@ -81,12 +94,18 @@ fn value(value: impl serde::Serialize) -> String {
 }
 
 fn text(guess: &Guess, branch: &str) -> String {
-    let variables =
-        |env: &[(String, String)]| env.iter().map(|(name, text)| format!("env.{name} = {}\n", value(text))).collect::<String>();
+    let variables = |env: &[(String, String)]| {
+        env.iter().map(|(name, text)| format!("env.{name} = {}\n", value(text))).collect::<String>()
+    };
     let mut text = "# How Groundswell builds, runs and deploys this repository. `swell validate` checks this file.\n".to_owned();
     if let Some(build) = &guess.build {
         text += "\n# Each phase is a shell script. It runs in a container, in a clean checkout of the commit, and reaches only the hosts of `network`.\n";
-        text += &format!("[build]\nrun = {}\nnetwork = {}\n{}", value(build), value(&guess.network), variables(&guess.build_env));
+        text += &format!(
+            "[build]\nrun = {}\nnetwork = {}\n{}",
+            value(build),
+            value(&guess.network),
+            variables(&guess.build_env)
+        );
     }
     if let Some(key) = &guess.cache_key {
         text += &format!(
@@ -97,10 +116,16 @@ fn text(guess: &Guess, branch: &str) -> String {
     if let Some(test) = &guess.test {
         text += &format!("\n# A failing test fails the build.\n[test]\nrun = {}\n", value(test));
     }
-    text += &format!("\n# The files that this phase leaves in $OUT are deployed.\n[package]\nrun = {}\n", value(&guess.package));
+    text += &format!(
+        "\n# The files that this phase leaves in $OUT are deployed.\n[package]\nrun = {}\n",
+        value(&guess.package)
+    );
     text += "\n# Each target chooses the port, and passes it as PORT and as ${port.http}.\n";
-    text +=
-        &format!("[service.web]\ncommand = {}\nports = {{ http = \"auto\" }}\n{}", value(&guess.command), variables(&guess.env));
+    text += &format!(
+        "[service.web]\ncommand = {}\nports = {{ http = \"auto\" }}\n{}",
+        value(&guess.command),
+        variables(&guess.env)
+    );
     text += &match &guess.health_path {
         Some(path) => format!("health.http = {}\n", value(path)),
         None => "health.port = \"http\"  # only connects; better is a page that shows that it works: health.http = \"/PATH\"\n"

@@ -25,7 +25,13 @@ pub struct ExcerptArgs {
 }
 
 /// Prints the excerpt with line numbers, as grep does.
-pub async fn print(context: &Context, client: &Client, id: &str, attempt: Option<u32>, args: ExcerptArgs) -> Result<Exit> {
+pub async fn print(
+    context: &Context,
+    client: &Client,
+    id: &str,
+    attempt: Option<u32>,
+    args: ExcerptArgs,
+) -> Result<Exit> {
     let mut query = Vec::from_iter(args.search.map(|text| ("search", text)));
     query.extend(attempt.map(|number| ("attempt", number.to_string())));
     query.extend(args.context.map(|lines| ("context", lines.to_string())));
@@ -37,10 +43,16 @@ pub async fn print(context: &Context, client: &Client, id: &str, attempt: Option
         for ExcerptLineView { number, text, matches, .. } in &lines {
             let folded = number.saturating_sub(std::mem::replace(&mut last, *number) + 1);
             if shows_folds && folded > 0 {
-                out += &(output.paint(Tone::Faint, &format!("({} folded)", human::count(folded, "line"))) + "\n");
+                out += &(output
+                    .paint(Tone::Faint, &format!("({} folded)", human::count(folded, "line")))
+                    + "\n");
             }
             let (tone, sign) = if *matches { (Tone::Bad, ':') } else { (Tone::Faint, '-') };
-            out += &format!("{} {}\n", output.paint(tone, &format!("{number}{sign}")), human::printable(text).replace('\n', " "));
+            out += &format!(
+                "{} {}\n",
+                output.paint(tone, &format!("{number}{sign}")),
+                human::printable(text).replace('\n', " ")
+            );
         }
         out
     })?;
@@ -48,7 +60,10 @@ pub async fn print(context: &Context, client: &Client, id: &str, attempt: Option
         let shown = lines.iter().filter(|line| line.matches).count() as u64;
         let shown = if shown < match_count { format!(", {shown} shown") } else { String::new() };
         let rest = if complete { "" } else { "; the log goes on after them" };
-        output.progress(format!("{match_count} of {} matched{shown}{rest}", human::count(line_count, "line")));
+        output.progress(format!(
+            "{match_count} of {} matched{shown}{rest}",
+            human::count(line_count, "line")
+        ));
     }
     Ok(Exit::Done)
 }

@@ -1,4 +1,5 @@
-//! Reads a log from the server and prints it as it arrives, in constant memory, also as JSON. Knows nothing of whose log it is.
+//! Reads a log from the server and prints it as it arrives, in constant memory, also as JSON. Knows
+//! nothing of whose log it is.
 
 use std::time::Duration;
 
@@ -24,8 +25,9 @@ enum Form {
     Object,
 }
 
-/// Prints the log that `response` streams. `text_of` sees each entry first, may change it, and returns its text for people,
-/// or none to leave it out. A log that is followed ends after a long silence, so that its reader finds out whether the server is still there.
+/// Prints the log that `response` streams. `text_of` sees each entry first, may change it, and
+/// returns its text for people, or none to leave it out. A log that is followed ends after a long
+/// silence, so that its reader finds out whether the server is still there.
 pub async fn print(
     output: &Output,
     mut response: reqwest::Response,
@@ -37,19 +39,24 @@ pub async fn print(
         (true, true) => Form::Lines,
         (true, false) => Form::Object,
     };
-    let (head, foot) = if matches!(form, Form::Object) { ("{\"lines\": [", "\n]}\n") } else { ("", "") };
+    let (head, foot) =
+        if matches!(form, Form::Object) { ("{\"lines\": [", "\n]}\n") } else { ("", "") };
     output.print(head)?;
     let (mut rest, mut separator) = (Vec::new(), "\n");
     let printed: Result<()> = async {
         let max_wait = if is_followed { SILENCE_MAX } else { Duration::MAX };
-        while let Some(entries) = timeout(max_wait, next_entries(&mut response, &mut rest)).await.unwrap_or(Ok(None))? {
+        while let Some(entries) =
+            timeout(max_wait, next_entries(&mut response, &mut rest)).await.unwrap_or(Ok(None))?
+        {
             let mut out = String::new();
             for mut entry in entries {
                 let Some(text) = text_of(&mut entry)? else { continue };
                 out += &match form {
                     Form::Text => text,
                     Form::Lines => json(&entry)? + "\n",
-                    Form::Object => std::mem::replace(&mut separator, ",\n").to_owned() + &json(&entry)?,
+                    Form::Object => {
+                        std::mem::replace(&mut separator, ",\n").to_owned() + &json(&entry)?
+                    }
                 };
             }
             output.print(&out)?;
@@ -65,16 +72,25 @@ fn json(entry: &Value) -> Result<String> {
 }
 
 /// The objects that the next bytes complete. `rest` holds the beginning of the one after them.
-async fn next_entries(response: &mut reqwest::Response, rest: &mut Vec<u8>) -> Result<Option<Vec<Value>>> {
+async fn next_entries(
+    response: &mut reqwest::Response,
+    rest: &mut Vec<u8>,
+) -> Result<Option<Vec<Value>>> {
     let chunk = response.chunk().await.map_err(|error| {
-        Failure::new(Exit::Unreachable, "unreachable", format!("the log was cut off: {error}")).hint("run the command again")
+        Failure::new(Exit::Unreachable, "unreachable", format!("the log was cut off: {error}"))
+            .hint("run the command again")
     })?;
     let Some(chunk) = chunk else { return Ok(None) };
     let whole = chunk.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| rest.len() + end + 1);
     rest.extend_from_slice(&chunk);
-    let not_understood = |why: String| Failure::new(Exit::Failed, "not_understood", format!("failed to read the log: {why}"));
-    let objects = serde_json::Deserializer::from_slice(&rest[..whole]).into_iter().map(|object| object.map(Value::Object));
-    let entries = objects.collect::<Result<_, _>>().map_err(|error| not_understood(error.to_string()))?;
+    let not_understood = |why: String| {
+        Failure::new(Exit::Failed, "not_understood", format!("failed to read the log: {why}"))
+    };
+    let objects = serde_json::Deserializer::from_slice(&rest[..whole])
+        .into_iter()
+        .map(|object| object.map(Value::Object));
+    let entries =
+        objects.collect::<Result<_, _>>().map_err(|error| not_understood(error.to_string()))?;
     rest.drain(..whole);
     if rest.len() > LINE_BYTES_MAX {
         return Err(not_understood(format!("a line exceeds {LINE_BYTES_MAX} bytes")));

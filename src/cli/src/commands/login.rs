@@ -1,4 +1,5 @@
-//! `swell login`: stores a token and the authorities for the servers of a cluster, after checking both with one of them.
+//! `swell login`: stores a token and the authorities for the servers of a cluster, after checking
+//! both with one of them.
 
 use std::io::{self, IsTerminal as _, Read as _};
 
@@ -22,25 +23,33 @@ const TOKEN_BYTES_MAX: u64 = 4096;
 /// Options of `swell login`
 #[derive(Debug, clap::Args)]
 pub struct LoginArgs {
-    /// Hash of the cluster's CA, to trust its servers from now on; `swell cluster ca show` prints it
+    /// Hash of the cluster's CA, to trust its servers from now on; `swell cluster ca show` prints
+    /// it
     #[arg(long, value_name = "HASH")]
     ca_hash: Option<Digest>,
 }
 
-/// Reads the token from `--token-file`, the terminal or standard input, checks it with the server, and stores it.
+/// Reads the token from `--token-file`, the terminal or standard input, checks it with the server,
+/// and stores it.
 pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
-    let (servers, addr) = (context.settings.servers(), context.settings.value("addr").unwrap_or_default());
+    let (servers, addr) =
+        (context.settings.servers(), context.settings.value("addr").unwrap_or_default());
     if credentials::is_chosen_by_project(&context.settings) {
-        let detail = format!("the project file chose the server {addr}, and a token is sent only to a server that you name");
-        return Err(Failure::usage(detail).hint(format!("if you trust it, run `swell login --addr {addr}`")));
+        let detail = format!(
+            "the project file chose the server {addr}, and a token is sent only to a server that you name"
+        );
+        return Err(Failure::usage(detail)
+            .hint(format!("if you trust it, run `swell login --addr {addr}`")));
     }
     let token = match context.settings.value("token_file") {
-        Some(path) => std::fs::read_to_string(path).map_err(|error| file_error("read", path.as_ref(), &error))?,
+        Some(path) => std::fs::read_to_string(path)
+            .map_err(|error| file_error("read", path.as_ref(), &error))?,
         None => read_token()?,
     };
     let token = token.trim().to_owned();
     if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
-        return Err(Failure::usage("the input is not a token").hint("paste the token, or pipe it in: swell login < FILE"));
+        return Err(Failure::usage("the input is not a token")
+            .hint("paste the token, or pipe it in: swell login < FILE"));
     }
     let authorities = match args.ca_hash {
         Some(hash) => Some(trust::fetch(&servers, hash, &token).await?),
@@ -55,7 +64,13 @@ pub async fn run(context: &Context, args: LoginArgs) -> Result<Exit> {
     let who: WhoamiView = views::read(&value)?;
     let result = json!({ "addr": client.addr(), "role": who.role, "name": who.name, "file": path });
     context.output.result(&result, || {
-        format!("logged in to {} as {}:{}; token stored in {}\n", client.addr(), who.role, who.name, path.display())
+        format!(
+            "logged in to {} as {}:{}; token stored in {}\n",
+            client.addr(),
+            who.role,
+            who.name,
+            path.display()
+        )
     })?;
     if context.settings.get("addr").is_some_and(|addr| matches!(addr.origin, Origin::Flag(_))) {
         context.output.progress(format!(

@@ -1,4 +1,5 @@
-//! `swell logs`: the output of running services; the log of a build, also while it runs; or the last output of a rollout's failed targets.
+//! `swell logs`: the output of running services; the log of a build, also while it runs; or the
+//! last output of a rollout's failed targets.
 
 use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
@@ -58,22 +59,34 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
     let client = context.client()?;
     let is_excerpt = args.excerpt.errors || args.excerpt.search.is_some();
     if is_excerpt && ResourceKind::of(&args.id) != Some(ResourceKind::Build) {
-        let failure = Failure::usage(format!("--errors and --search are for builds, and `{}` is none", args.id));
+        let failure = Failure::usage(format!(
+            "--errors and --search are for builds, and `{}` is none",
+            args.id
+        ));
         return Err(failure.hint("write an id such as b42"));
     }
-    let Some(kind) = ResourceKind::of(&args.id) else { return of_services(context, &client, args).await };
+    let Some(kind) = ResourceKind::of(&args.id) else {
+        return of_services(context, &client, args).await;
+    };
     if args.env.is_some() || args.target.is_some() || args.since.is_some() {
-        let failure =
-            Failure::usage(format!("--env, --target and --since are for services, and {} is a {}", args.id, kind.name()));
-        return Err(failure.hint(format!("leave them out; for a pipeline of this name write {}/", args.id)));
+        let failure = Failure::usage(format!(
+            "--env, --target and --since are for services, and {} is a {}",
+            args.id,
+            kind.name()
+        ));
+        return Err(
+            failure.hint(format!("leave them out; for a pipeline of this name write {}/", args.id))
+        );
     }
     if kind == ResourceKind::Rollout {
         let value = client.get(&["v1", "rollouts", &args.id], &[]).await?;
         let rollout: RolloutView = views::read(&value)?;
         let failures = value.get("failures").cloned().unwrap_or_else(|| json!([]));
-        context.output.result(&json!({ "failures": failures }), || match failed_targets(&rollout.failures) {
-            text if text.is_empty() => format!("no target failed in {}\n", args.id),
-            text => text,
+        context.output.result(&json!({ "failures": failures }), || {
+            match failed_targets(&rollout.failures) {
+                text if text.is_empty() => format!("no target failed in {}\n", args.id),
+                text => text,
+            }
         })?;
         return Ok(Exit::Done);
     }
@@ -83,13 +96,16 @@ pub async fn run(context: &Context, args: LogsArgs) -> Result<Exit> {
     if args.follow {
         return followed(context, &client, &args).await;
     }
-    Reader { context, start: 0, tail: args.tail }.read(&client, &args.id, args.attempt, false).await?;
+    Reader { context, start: 0, tail: args.tail }
+        .read(&client, &args.id, args.attempt, false)
+        .await?;
     Ok(Exit::Done)
 }
 
 async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Result<Exit> {
     if args.attempt.is_some() {
-        return Err(Failure::usage(format!("--attempt is for builds, and `{}` is none", args.id)).hint("write an id such as b42"));
+        return Err(Failure::usage(format!("--attempt is for builds, and `{}` is none", args.id))
+            .hint("write an id such as b42"));
     }
     let (pipeline, service) = args.id.split_once('/').unwrap_or((&args.id, ""));
     let query = [
@@ -100,7 +116,8 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
         ("since_ms", args.since.map(|age| age.0.to_string())),
         ("follow", Some(args.follow.to_string())),
     ];
-    let query: Vec<_> = query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let query: Vec<_> =
+        query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let path = ["v1", "pipelines", pipeline, "logs"];
     tokio::select! {
         printed = print_services(context, client, &path, query, args.follow) => printed?,
@@ -112,10 +129,12 @@ async fn of_services(context: &Context, client: &Client, args: LogsArgs) -> Resu
     Ok(Exit::Done)
 }
 
-/// A server counts an age from when it takes the request up, which may be after time-outs at other servers and an election.
+/// A server counts an age from when it takes the request up, which may be after time-outs at other
+/// servers and an election.
 const RESUME_OVERLAP_MS: u128 = 120_000;
 
-/// A followed log that breaks is asked for again from before it was opened, and printed from where it broke.
+/// A followed log that breaks is asked for again from before it was opened, and printed from where
+/// it broke.
 async fn print_services(
     context: &Context,
     client: &Client,
@@ -126,7 +145,9 @@ async fn print_services(
     let mut response = client.stream(path, &query, HeaderMap::new()).await?;
     let (opened, mut printed) = (Instant::now(), PrintedLines::default());
     loop {
-        let text_of = |entry: &mut Value| printed.insert(entry).then(|| service_text(context, entry)).transpose();
+        let text_of = |entry: &mut Value| {
+            printed.insert(entry).then(|| service_text(context, entry)).transpose()
+        };
         let ended = log_stream::print(&context.output, response, follow, text_of).await;
         if !follow || ended.as_ref().is_err_and(|failure| failure.exit() != Exit::Unreachable) {
             return ended;
@@ -137,32 +158,42 @@ async fn print_services(
         response = loop {
             tokio::time::sleep(context.pace.retry_every).await;
             query.retain(|(name, _)| !matches!(*name, "tail" | "since_ms"));
-            query.push(("since_ms", (opened.elapsed().as_millis() + RESUME_OVERLAP_MS).to_string()));
+            query
+                .push(("since_ms", (opened.elapsed().as_millis() + RESUME_OVERLAP_MS).to_string()));
             match client.stream(path, &query, HeaderMap::new()).await {
-                Err(failure) if failure.exit() == Exit::Unreachable && lost.elapsed() < context.pace.away_max => {}
+                Err(failure)
+                    if failure.exit() == Exit::Unreachable
+                        && lost.elapsed() < context.pace.away_max => {}
                 answered => break answered?,
             }
         };
     }
 }
 
-/// Every line begins with its origin, also after a carriage return, so that no service can speak for another.
+/// Every line begins with its origin, also after a carriage return, so that no service can speak
+/// for another.
 fn service_text(context: &Context, entry: &mut Value) -> Result<String> {
     let printable = |text: &str| human::printable(text.trim_end_matches('\r'));
     let (at, target, service, text) = match views::read(entry)? {
-        ServiceLogEntry::Log { at, target, service, text, .. } => (at, target, service, printable(&text)),
+        ServiceLogEntry::Log { at, target, service, text, .. } => {
+            (at, target, service, printable(&text))
+        }
         ServiceLogEntry::Notice { text } => {
             context.output.error_line(printable(&text));
             return Ok(String::new());
         }
     };
-    let origin = context.output.paint(Tone::Faint, &format!("{} {target} {service} |", human::date_time(at, &context.zone)));
+    let origin = context.output.paint(
+        Tone::Faint,
+        &format!("{} {target} {service} |", human::date_time(at, &context.zone)),
+    );
     let lines = text.split('\n').map(|line| format!("{origin} {line}\n")).collect();
     entry["text"] = text.into();
     Ok(lines)
 }
 
-/// Prints the logs of the requested attempt and later ones until the build ends. A broken connection is resumed.
+/// Prints the logs of the requested attempt and later ones until the build ends. A broken
+/// connection is resumed.
 async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result<Exit> {
     let mut attempt = args.attempt;
     let mut reader = Reader { context, start: 0, tail: args.tail };
@@ -178,21 +209,27 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
             Ok(value) => {
                 let resource = FollowedResource::read(ResourceKind::Build, &value)?;
                 let FollowedResource::Build(build) = &resource else { break };
-                let number = *attempt.get_or_insert(build.attempts.last().map_or(1, |attempt| attempt.number));
-                let attempt_ended = build.attempts.iter().any(|attempt| attempt.number == number && attempt.end.is_some());
+                let number = *attempt
+                    .get_or_insert(build.attempts.last().map_or(1, |attempt| attempt.number));
+                let attempt_ended = build
+                    .attempts
+                    .iter()
+                    .any(|attempt| attempt.number == number && attempt.end.is_some());
                 let read = tokio::select! {
                     read = reader.read(client, &args.id, Some(number), true) => read,
                     () = context.interrupt.pressed() => break,
                 };
                 let is_missing = matches!(&read, Err(failure) if matches!(failure.code(), "no_log" | "not_found"));
                 if is_missing || read.is_ok() {
-                    let has_next = attempt_ended && args.attempt.is_none() && build.attempt_count > number;
+                    let has_next =
+                        attempt_ended && args.attempt.is_none() && build.attempt_count > number;
                     let is_over = resource.ended() || (attempt_ended && args.attempt.is_some());
                     // Until then, a log that is missing may still come.
                     if (has_next || is_over)
                         && let Err(failure) = &read
                     {
-                        let hint = failure.hint_text().map(|hint| format!("; {hint}")).unwrap_or_default();
+                        let hint =
+                            failure.hint_text().map(|hint| format!("; {hint}")).unwrap_or_default();
                         context.output.warn(format!("{}{hint}", failure.detail()));
                     }
                     if has_next {
@@ -231,14 +268,19 @@ async fn followed(context: &Context, client: &Client, args: &LogsArgs) -> Result
     if context.output.json {
         context.output.json_line("result", json!({ "exit": Exit::TimedOut.code() }))?;
     }
-    context.output.progress(format!("stopped waiting; {} continues. Follow it: swell logs {} -f", args.id, args.id));
+    context.output.progress(format!(
+        "stopped waiting; {} continues. Follow it: swell logs {} -f",
+        args.id, args.id
+    ));
     Ok(Exit::TimedOut)
 }
 
 fn over(context: &Context, resource: &FollowedResource, value: &Value) -> Result<Exit> {
     let exit = resource.exit().unwrap_or(Exit::Done);
     match context.output.json {
-        true => context.output.json_line("result", json!({ "exit": exit.code(), "build": value }))?,
+        true => {
+            context.output.json_line("result", json!({ "exit": exit.code(), "build": value }))?
+        }
         false => context.output.progress(resource.sentence()),
     }
     Ok(exit)
@@ -252,11 +294,19 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    async fn read(&mut self, client: &Client, id: &str, attempt: Option<u32>, follow: bool) -> Result<()> {
+    async fn read(
+        &mut self,
+        client: &Client,
+        id: &str,
+        attempt: Option<u32>,
+        follow: bool,
+    ) -> Result<()> {
         let mut query = vec![("start", self.start.to_string()), ("follow", follow.to_string())];
         query.extend(attempt.map(|attempt| ("attempt", attempt.to_string())));
-        query.extend(self.tail.filter(|_| self.start == 0).map(|lines| ("tail", lines.to_string())));
-        let response = client.stream(&["v1", "builds", id, "log"], &query, HeaderMap::new()).await?;
+        query
+            .extend(self.tail.filter(|_| self.start == 0).map(|lines| ("tail", lines.to_string())));
+        let response =
+            client.stream(&["v1", "builds", id, "log"], &query, HeaderMap::new()).await?;
         let output = &self.context.output;
         let text_of = |entry: &mut Value| {
             let parsed: LogLine = views::read(entry)?;

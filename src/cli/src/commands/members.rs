@@ -1,4 +1,5 @@
-//! The servers in `swell cluster` and `swell doctor`: showing them, removing one, moving leadership, raising the feature level.
+//! The servers in `swell cluster` and `swell doctor`: showing them, removing one, moving
+//! leadership, raising the feature level.
 
 use serde_json::json;
 
@@ -39,8 +40,10 @@ pub async fn leave(context: &Context, args: ServerRemovalArgs) -> Result<Exit> {
 
 /// Runs `swell cluster remove`.
 pub async fn remove(context: &Context, server: &str, args: ServerRemovalArgs) -> Result<Exit> {
-    let value =
-        context.client()?.change(&["v1", "cluster", "servers", server], &[("force", args.force.to_string())], None).await?;
+    let value = context
+        .client()?
+        .change(&["v1", "cluster", "servers", server], &[("force", args.force.to_string())], None)
+        .await?;
     let state = if value["removed"] == true { "was removed" } else { "is leaving" };
     context.output.result(&value, || format!("server {server} {state}\n"))?;
     context.output.progress(
@@ -60,7 +63,10 @@ pub async fn transfer(context: &Context, to: Option<ServerName>) -> Result<Exit>
 
 /// Runs `swell cluster raise-feature-level`.
 pub async fn raise_feature_level(context: &Context, level: u32) -> Result<Exit> {
-    let value = context.client()?.post(&["v1", "cluster", "feature-level"], &json!({ "level": level })).await?;
+    let value = context
+        .client()?
+        .post(&["v1", "cluster", "feature-level"], &json!({ "level": level }))
+        .await?;
     context.output.result(&value, || format!("the feature level is {level}\n"))?;
     Ok(Exit::Done)
 }
@@ -71,7 +77,11 @@ pub fn text(members: &MembersView, leader: Option<u64>) -> String {
         [
             server.id.to_string(),
             server.name.clone(),
-            if leader == Some(server.id) { format!("{}, leads", server.state.name()) } else { server.state.name().to_owned() },
+            if leader == Some(server.id) {
+                format!("{}, leads", server.state.name())
+            } else {
+                server.state.name().to_owned()
+            },
             if server.problem.is_none() { "yes" } else { "no" }.to_owned(),
             or_dash(server.applied.map(|index| index.to_string())),
             server.version.clone(),
@@ -80,7 +90,11 @@ pub fn text(members: &MembersView, leader: Option<u64>) -> String {
         ]
     };
     let header = ["ID", "NAME", "STATE", "HEALTHY", "APPLIED", "VERSION", "API", "PEER"];
-    let mut parts = vec![table(header, members.servers.iter().map(row), "This server has not heard from the others yet.")];
+    let mut parts = vec![table(
+        header,
+        members.servers.iter().map(row),
+        "This server has not heard from the others yet.",
+    )];
     parts.push(content_text(members));
     parts.extend(problems(members).map(|(problem, hint)| format!("{problem}\n  hint: {hint}\n")));
     parts.extend(members.advice.iter().map(|advice| format!("{advice}\n")));
@@ -97,7 +111,13 @@ fn content_text(members: &MembersView) -> String {
             Some(1) => "1 object lacks a copy".to_owned(),
             Some(missing_replicas) => format!("{missing_replicas} objects lack a copy"),
         };
-        Some([server.id.to_string(), content.store.clone(), human::bytes(content.free_bytes), content.level.clone(), copies])
+        Some([
+            server.id.to_string(),
+            content.store.clone(),
+            human::bytes(content.free_bytes),
+            content.level.clone(),
+            copies,
+        ])
     };
     table(
         ["ID", "CONTENT", "FREE", "LEVEL", "COPIES"],
@@ -108,26 +128,37 @@ fn content_text(members: &MembersView) -> String {
 
 /// A failed check for each server with a problem, or one that passed.
 pub async fn checks(client: &Client) -> Vec<Check> {
-    let members: MembersView = match client.get_once(&["v1", "cluster", "servers"]).await.and_then(|value| views::read(&value)) {
+    let members: MembersView = match client
+        .get_once(&["v1", "cluster", "servers"])
+        .await
+        .and_then(|value| views::read(&value))
+    {
         Ok(members) => members,
         Err(failure) => return vec![Check::from_failure("servers", &failure)],
     };
-    let mut checks: Vec<Check> = problems(&members).map(|(problem, hint)| Check::failed("servers", problem, hint)).collect();
+    let mut checks: Vec<Check> =
+        problems(&members).map(|(problem, hint)| Check::failed("servers", problem, hint)).collect();
     if checks.is_empty() {
-        let (all, tolerance) = (members.servers.len(), members.failure_tolerance.unwrap_or_default());
+        let (all, tolerance) =
+            (members.servers.len(), members.failure_tolerance.unwrap_or_default());
         checks.push(Check {
             hint: members.advice,
             ..Check::passed("servers", format!("{all} healthy, of which {tolerance} may fail"))
         });
     } else if members.failure_tolerance.is_none() {
-        checks.push(Check::failed("majority", "too few voters are healthy", members.advice.unwrap_or_default()));
+        checks.push(Check::failed(
+            "majority",
+            "too few voters are healthy",
+            members.advice.unwrap_or_default(),
+        ));
     }
     checks
 }
 
 fn problems(members: &MembersView) -> impl Iterator<Item = (String, String)> {
     members.servers.iter().filter_map(|server| {
-        let problem = format!("server {} ({}) {}", server.id, server.name, server.problem.as_ref()?);
+        let problem =
+            format!("server {} ({}) {}", server.id, server.name, server.problem.as_ref()?);
         Some((problem, server.hint.clone().unwrap_or_default()))
     })
 }

@@ -95,7 +95,9 @@ async fn first_items(
     let mut items = client.list(path, query, limit.saturating_add(1)).await?;
     if items.len() > limit {
         items.truncate(limit);
-        context.output.warn(format!("only the first {limit} are listed; raise --limit to see more"));
+        context
+            .output
+            .warn(format!("only the first {limit} are listed; raise --limit to see more"));
     }
     Ok(items)
 }
@@ -113,5 +115,9 @@ fn labels(labels: &std::collections::BTreeMap<String, String>) -> String {
 
 /// A request body of the fields that have a value.
 fn body<const N: usize>(fields: [(&str, Option<Value>); N]) -> Value {
-    fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect::<serde_json::Map<_, _>>().into()
+    fields
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+        .collect::<serde_json::Map<_, _>>()
+        .into()
 }

@@ -1,4 +1,5 @@
-//! `swell status` without an id: what runs in each environment and how healthy it is, freezes, open rollouts and open builds.
+//! `swell status` without an id: what runs in each environment and how healthy it is, freezes, open
+//! rollouts and open builds.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +47,12 @@ pub struct Overview {
 }
 
 /// Shows the overview once, or with `watch` after every change.
-pub async fn run(context: &Context, filter: Filter<'_>, watch: bool, timeout: Option<Millis>) -> Result<Exit> {
+pub async fn run(
+    context: &Context,
+    filter: Filter<'_>,
+    watch: bool,
+    timeout: Option<Millis>,
+) -> Result<Exit> {
     let client = context.client()?;
     let time_is_up = timeout.map(|timeout| tokio::time::Instant::now() + timeout.as_duration());
     if !watch {
@@ -73,7 +79,11 @@ pub async fn run(context: &Context, filter: Filter<'_>, watch: bool, timeout: Op
 }
 
 /// Shows the overview after every change, until a request fails for good.
-async fn watched(context: &Context, client: &Client, filter: Filter<'_>) -> Result<std::convert::Infallible> {
+async fn watched(
+    context: &Context,
+    client: &Client,
+    filter: Filter<'_>,
+) -> Result<std::convert::Infallible> {
     let mut shown: Option<Value> = None;
     let mut shown_at = tokio::time::Instant::now();
     loop {
@@ -82,7 +92,8 @@ async fn watched(context: &Context, client: &Client, filter: Filter<'_>) -> Resu
             true => poll::answer(context, || Overview::read(client, filter)).await?,
             false => Overview::read(client, filter).await?,
         };
-        // Figures change all the time. They alone repeat the overview only during a bake, and seldom.
+        // Figures change all the time. They alone repeat the overview only during a bake, and
+        // seldom.
         let has_figures = overview.view.rollouts.iter().any(traffic::is_baking);
         let is_due = has_figures && shown_at.elapsed() >= context.pace.heartbeat_every;
         let state = without_figures(overview.json.clone());
@@ -111,7 +122,9 @@ fn without_figures(mut overview: Value) -> Value {
         ("attention", "detail"),
     ];
     for (list, field) in figures {
-        for item in overview[list].as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+        for item in
+            overview[list].as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut)
+        {
             item.remove(field);
         }
     }
@@ -124,10 +137,12 @@ fn items(list: &mut Value) -> Vec<Value> {
 }
 
 impl Overview {
-    /// Takes one request, unless there are more open rollouts or environments than the server lists in its answer.
+    /// Takes one request, unless there are more open rollouts or environments than the server lists
+    /// in its answer.
     pub async fn read(client: &Client, filter: Filter<'_>) -> Result<Self> {
         let mut query = vec![("limit", PAGE_ITEMS.to_string())];
-        let mut nothing = "nothing is deployed; run `swell deploy PIPELINE --env ENVIRONMENT`".to_owned();
+        let mut nothing =
+            "nothing is deployed; run `swell deploy PIPELINE --env ENVIRONMENT`".to_owned();
         match filter {
             Filter::All => {}
             Filter::Pipeline(name) => query.push(("pipeline", name.to_owned())),
@@ -151,10 +166,17 @@ impl Overview {
         }
         frozen.retain(|environment| environment["frozen"].is_object());
 
-        let typed = view.pipelines.iter_mut().flat_map(|pipeline| std::mem::take(&mut pipeline.deployments));
-        let raw = items(&mut answer["pipelines"]).into_iter().flat_map(|mut pipeline| items(&mut pipeline["deployments"]));
+        let typed = view
+            .pipelines
+            .iter_mut()
+            .flat_map(|pipeline| std::mem::take(&mut pipeline.deployments));
+        let raw = items(&mut answer["pipelines"])
+            .into_iter()
+            .flat_map(|mut pipeline| items(&mut pipeline["deployments"]));
         let mut both: Vec<(DeploymentView, Value)> = typed.zip(raw).collect();
-        both.sort_by(|(a, _), (b, _)| (&a.environment, &a.pipeline).cmp(&(&b.environment, &b.pipeline)));
+        both.sort_by(|(a, _), (b, _)| {
+            (&a.environment, &a.pipeline).cmp(&(&b.environment, &b.pipeline))
+        });
         let (deployments, raw): (Vec<_>, Vec<_>) = both.into_iter().unzip();
 
         let json = json!({
@@ -171,38 +193,55 @@ impl Overview {
         let mut out = self.deployments_table(context);
         if view.next.is_some() {
             let (listed, all) = (view.pipelines.len(), view.pipeline_count);
-            out += &format!("only the first {listed} of {all} pipelines are listed; find others with --search TEXT\n");
+            out += &format!(
+                "only the first {listed} of {all} pipelines are listed; find others with --search TEXT\n"
+            );
         }
-        out.extend(view.rollouts.iter().filter_map(|rollout| Some(format!("\n{} {}\n", rollout.id, traffic::figures(rollout)?))));
+        out.extend(view.rollouts.iter().filter_map(|rollout| {
+            Some(format!("\n{} {}\n", rollout.id, traffic::figures(rollout)?))
+        }));
         out += &health::alerts(deployments);
         out.extend(view.attention.iter().filter(|item| !self.says(item)).map(attention_text));
         if view.attention_count > view.attention.len() {
             let (listed, all) = (view.attention.len(), view.attention_count);
-            out += &format!("\nonly {listed} of {all} things that need attention were read; find others with --search TEXT\n");
+            out += &format!(
+                "\nonly {listed} of {all} things that need attention were read; find others with --search TEXT\n"
+            );
         }
         for EnvironmentView { name, frozen, .. } in &view.environments {
-            out.extend(
-                frozen.iter().map(|freeze| format!("\n{name} is frozen {}\n", human::attribution(&freeze.by, Some(&freeze.why)))),
-            );
+            out.extend(frozen.iter().map(|freeze| {
+                format!(
+                    "\n{name} is frozen {}\n",
+                    human::attribution(&freeze.by, Some(&freeze.why))
+                )
+            }));
         }
         if !view.builds.is_empty() {
             out += "\n";
             out += &builds_table(&view.builds, context.now_ms());
         }
         if view.build_count > view.builds.len() {
-            out += &format!("only {} of the open builds are listed; `swell history --limit N` lists more\n", view.builds.len());
+            out += &format!(
+                "only {} of the open builds are listed; `swell history --limit N` lists more\n",
+                view.builds.len()
+            );
         }
         out
     }
 
     /// Whether the table of deployments, or an alert below it, says the same as `item`.
     fn says(&self, item: &AttentionView) -> bool {
-        let is_its = |one: &&DeploymentView| one.pipeline == item.pipeline && Some(&one.environment) == item.environment.as_ref();
+        let is_its = |one: &&DeploymentView| {
+            one.pipeline == item.pipeline && Some(&one.environment) == item.environment.as_ref()
+        };
         let Some(deployment) = self.deployments.iter().find(is_its) else { return false };
         match item.kind {
             AttentionKind::Broken => true,
-            // The row of an open rollout has its reason for waiting. That of an ended one lacks the cause.
-            AttentionKind::NeedsDecision => self.view.rollouts.iter().any(|open| Some(&open.id) == item.rollout.as_ref()),
+            // The row of an open rollout has its reason for waiting. That of an ended one lacks the
+            // cause.
+            AttentionKind::NeedsDecision => {
+                self.view.rollouts.iter().any(|open| Some(&open.id) == item.rollout.as_ref())
+            }
             AttentionKind::RolledBack => health::failed_first_deploy(deployment).is_some(),
             AttentionKind::BuildFailed => false,
         }
@@ -210,32 +249,53 @@ impl Overview {
 
     fn deployments_table(&self, context: &Context) -> String {
         let (now, rollouts) = (context.now_ms(), &self.view.rollouts);
-        let by_id: BTreeMap<&str, &RolloutView> = rollouts.iter().map(|rollout| (rollout.id.as_str(), rollout)).collect();
+        let by_id: BTreeMap<&str, &RolloutView> =
+            rollouts.iter().map(|rollout| (rollout.id.as_str(), rollout)).collect();
         let row = |deployment: &DeploymentView| {
-            let open = deployment.rollout.iter().chain(&deployment.next).map(|id| match by_id.get(id.as_str()) {
-                Some(rollout) => {
-                    let is_blocked = rollout.state == RolloutState::Blocked;
-                    let waiting = rollout.waits_for.as_ref().map(|reason| match is_blocked {
-                        true => format!(": {reason}"),
-                        false => format!(", waiting for {reason}"),
-                    });
-                    let direction = if rollout.state == RolloutState::RollingBack { "from" } else { "to" };
-                    format!("{id} {} {direction} {}{}", rollout.state, rollout.release, waiting.unwrap_or_default())
+            let open = deployment.rollout.iter().chain(&deployment.next).map(|id| {
+                match by_id.get(id.as_str()) {
+                    Some(rollout) => {
+                        let is_blocked = rollout.state == RolloutState::Blocked;
+                        let waiting = rollout.waits_for.as_ref().map(|reason| match is_blocked {
+                            true => format!(": {reason}"),
+                            false => format!(", waiting for {reason}"),
+                        });
+                        let direction =
+                            if rollout.state == RolloutState::RollingBack { "from" } else { "to" };
+                        format!(
+                            "{id} {} {direction} {}{}",
+                            rollout.state,
+                            rollout.release,
+                            waiting.unwrap_or_default()
+                        )
+                    }
+                    None => id.to_owned(),
                 }
-                None => id.to_owned(),
             });
-            let last = deployment.history.first().map(|past| format!("{} {}", past.end, human::ago(past.at, now)));
-            let restart = deployment.restart.iter().filter(|restart| restart.state == RestartState::Restarting);
-            let open: Vec<String> = restart.map(|restart| restart.summary.clone()).chain(open).collect();
+            let last = deployment
+                .history
+                .first()
+                .map(|past| format!("{} {}", past.end, human::ago(past.at, now)));
+            let restart = deployment
+                .restart
+                .iter()
+                .filter(|restart| restart.state == RestartState::Restarting);
+            let open: Vec<String> =
+                restart.map(|restart| restart.summary.clone()).chain(open).collect();
             let split = deployment.split.as_ref();
-            let share = split.filter(|split| traffic::is_on_trial(split)).map(|split| format!("{}; ", traffic::sentence(split)));
-            let warm = split.and_then(|split| traffic::warm(split, now)).map(|warm| format!("; {warm}"));
+            let share = split
+                .filter(|split| traffic::is_on_trial(split))
+                .map(|split| format!("{}; ", traffic::sentence(split)));
+            let warm =
+                split.and_then(|split| traffic::warm(split, now)).map(|warm| format!("; {warm}"));
             let [requests, errors] = traffic::columns(deployment);
             let newest =
-                deployment.quarantined.iter().max_by_key(|kept| kept.at).map(|kept| match deployment.quarantined.len() - 1 {
-                    0 => kept.release.clone(),
-                    older => format!("{} and {older} older", kept.release),
-                });
+                deployment.quarantined.iter().max_by_key(|kept| kept.at).map(
+                    |kept| match deployment.quarantined.len() - 1 {
+                        0 => kept.release.clone(),
+                        older => format!("{} and {older} older", kept.release),
+                    },
+                );
             let [releases, state, restarts] = health::columns(context, deployment);
             [
                 deployment.environment.clone(),
@@ -268,7 +328,11 @@ impl Overview {
                 && one.history.is_empty()
                 && [&one.stable, &one.rollout, &one.next].iter().all(|id| id.is_none())
         };
-        table(header, self.deployments.iter().filter(|one| !is_undeployed(one)).map(row), &self.nothing)
+        table(
+            header,
+            self.deployments.iter().filter(|one| !is_undeployed(one)).map(row),
+            &self.nothing,
+        )
     }
 }
 
@@ -283,7 +347,11 @@ async fn other_rollouts(client: &Client, view: &OverviewView) -> Result<Vec<Valu
 }
 
 fn attention_text(item: &AttentionView) -> String {
-    let detail = item.detail.as_ref().map(|detail| format!("  {}\n", human::one_line(detail, 200))).unwrap_or_default();
+    let detail = item
+        .detail
+        .as_ref()
+        .map(|detail| format!("  {}\n", human::one_line(detail, 200)))
+        .unwrap_or_default();
     let id = item.rollout.as_ref().or(item.build.as_ref()).unwrap_or(&item.pipeline);
     format!("\n{}\n{detail}  details: swell why {id}\n", human::one_line(&item.summary, 200))
 }
@@ -299,5 +367,9 @@ fn builds_table(builds: &[BuildView], now_ms: u64) -> String {
             human::ago(build.created_at, now_ms),
         ]
     };
-    table(["BUILD", "PIPELINE", "COMMIT", "STATE", "WAITING FOR", "REQUESTED"], builds.iter().map(row), "")
+    table(
+        ["BUILD", "PIPELINE", "COMMIT", "STATE", "WAITING FOR", "REQUESTED"],
+        builds.iter().map(row),
+        "",
+    )
 }

@@ -89,7 +89,8 @@ pub struct RetentionArgs {
     /// Age up to which artifacts are kept, such as 30d
     #[arg(long = "retention-age", value_name = "TIME")]
     pub age: Option<Millis>,
-    /// Time after which ended builds, rollouts and releases move to the archive, such as 30d; logs are deleted then
+    /// Time after which ended builds, rollouts and releases move to the archive, such as 30d; logs
+    /// are deleted then
     #[arg(long = "retention-history", value_name = "TIME")]
     pub history: Option<Millis>,
 }
@@ -135,7 +136,9 @@ pub async fn run(context: &Context, command: PipelineCommand) -> Result<Exit> {
         PipelineCommand::Rename { name, new_name, flags } => {
             Change::rename(Kind::Pipeline, &name, &new_name).run(context, flags).await
         }
-        PipelineCommand::Rm { name, flags } => Change::remove(Kind::Pipeline, &name).run(context, flags).await,
+        PipelineCommand::Rm { name, flags } => {
+            Change::remove(Kind::Pipeline, &name).run(context, flags).await
+        }
     }
 }
 
@@ -163,7 +166,12 @@ async fn create(context: &Context, args: CreateArgs) -> Result<Exit> {
 
 async fn edit(context: &Context, args: EditArgs) -> Result<Exit> {
     let request = body([
-        ("source", args.repo.map(|name| json!({ "hosted": name })).or(args.url.map(|url| json!({ "remote": url })))),
+        (
+            "source",
+            args.repo
+                .map(|name| json!({ "hosted": name }))
+                .or(args.url.map(|url| json!({ "remote": url }))),
+        ),
         ("login", args.access.login()?),
         ("logout", args.access.logout.map(Into::into)),
         ("submodule_repos", args.access.submodule_repos.map(Into::into)),
@@ -193,7 +201,11 @@ async fn list(context: &Context) -> Result<Exit> {
     };
     let header = ["PIPELINE", "SOURCE", "FILE", "NEWEST RELEASE", "CREATED"];
     context.output.result(&json!({ "items": items }), || {
-        table(header, pipelines.into_iter().map(row), "no pipelines; create one with `swell pipeline create NAME --repo REPO`")
+        table(
+            header,
+            pipelines.into_iter().map(row),
+            "no pipelines; create one with `swell pipeline create NAME --repo REPO`",
+        )
     })?;
     Ok(Exit::Done)
 }
@@ -238,7 +250,12 @@ fn text(context: &Context, pipeline: &PipelineView) -> String {
         ("failing", pipeline.failure.clone().unwrap_or_default()),
         (
             "supersedes",
-            if pipeline.supersede { "a newer push replaces a queued build" } else { "never; every push is built" }.to_owned(),
+            if pipeline.supersede {
+                "a newer push replaces a queued build"
+            } else {
+                "never; every push is built"
+            }
+            .to_owned(),
         ),
         (
             "retention",
@@ -266,7 +283,15 @@ pub fn skipped_pushes(context: &Context, pushes: &[SkippedPushView]) -> String {
     }
     let row = |push: &SkippedPushView| {
         let age = human::ago(push.pushed_at, context.now_ms());
-        [short_ref(&push.git_ref).to_owned(), human::short(&push.commit).to_owned(), age, push.why.clone()]
+        [
+            short_ref(&push.git_ref).to_owned(),
+            human::short(&push.commit).to_owned(),
+            age,
+            push.why.clone(),
+        ]
     };
-    format!("\n{}", table(["BRANCH", "COMMIT", "PUSHED", "NOT BUILT BECAUSE"], pushes.iter().map(row), ""))
+    format!(
+        "\n{}",
+        table(["BRANCH", "COMMIT", "PUSHED", "NOT BUILT BECAUSE"], pushes.iter().map(row), "")
+    )
 }

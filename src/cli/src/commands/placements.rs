@@ -18,7 +18,8 @@ pub async fn run(context: &Context, at: PastTime, pipeline: Option<String>) -> R
     let at = at.resolve(now, &context.zone)?;
     let shown = human::date_time(at, &context.zone);
     if at > now {
-        return Err(Failure::usage(format!("{shown} is in the future")).hint("leave out --at to see what runs now"));
+        return Err(Failure::usage(format!("{shown} is in the future"))
+            .hint("leave out --at to see what runs now"));
     }
     let mut query = vec![("at", at.to_string())];
     query.extend(pipeline.map(|name| ("pipeline", name)));
@@ -28,8 +29,14 @@ pub async fn run(context: &Context, at: PastTime, pipeline: Option<String>) -> R
     let placements: Vec<PlacementView> = views::read_all(&items)?;
     context.output.progress(format!("at {shown} ({})", human::ago(at, now)));
     context.output.result(&json!({ "at": at, "items": items }), || {
-        let rows = placements.into_iter().map(|placed| [placed.environment, placed.pipeline, placed.summary, placed.rollout]);
-        table(["ENVIRONMENT", "PIPELINE", "RELEASE", "ROLLOUT"], rows, "no deployment is recorded for that time")
+        let rows = placements
+            .into_iter()
+            .map(|placed| [placed.environment, placed.pipeline, placed.summary, placed.rollout]);
+        table(
+            ["ENVIRONMENT", "PIPELINE", "RELEASE", "ROLLOUT"],
+            rows,
+            "no deployment is recorded for that time",
+        )
     })?;
     Ok(Exit::Done)
 }

@@ -53,7 +53,8 @@ pub async fn run(context: &Context, args: PlanArgs) -> Result<Exit> {
     Ok(if changes_nothing(&plan) { Exit::Done } else { Exit::Changes })
 }
 
-/// A rollback always changes something: the server plans one to the stable release only while a rollout is in progress.
+/// A rollback always changes something: the server plans one to the stable release only while a
+/// rollout is in progress.
 fn changes_nothing(plan: &PlanView) -> bool {
     plan.stable.as_ref() == Some(&plan.release) && plan.purpose != Purpose::Rollback
 }
@@ -62,7 +63,8 @@ fn changes_nothing(plan: &PlanView) -> bool {
 fn text(plan: &PlanView) -> String {
     let mut out = String::new();
     // Writing to a String cannot fail.
-    let mut put = |line: std::fmt::Arguments<'_>| out.write_fmt(format_args!("{line}\n")).unwrap_or_default();
+    let mut put =
+        |line: std::fmt::Arguments<'_>| out.write_fmt(format_args!("{line}\n")).unwrap_or_default();
     let stable = plan.stable.as_deref().unwrap_or("nothing");
     if changes_nothing(plan) {
         put(format_args!(
@@ -72,7 +74,10 @@ fn text(plan: &PlanView) -> String {
             plan.purpose.name()
         ));
     } else if stable == plan.release {
-        put(format_args!("{}: a rollback ends the rollout in progress and returns its targets to {stable}", plan.environment));
+        put(format_args!(
+            "{}: a rollback ends the rollout in progress and returns its targets to {stable}",
+            plan.environment
+        ));
     } else {
         put(format_args!(
             "{}: {stable} -> {} ({}, {})",
@@ -83,13 +88,22 @@ fn text(plan: &PlanView) -> String {
         ));
     }
     let subject = plan.subject.as_ref().map(|subject| format!(": {subject}")).unwrap_or_default();
-    put(format_args!("built from {} at {}{subject}", short_ref(&plan.git_ref), human::short(&plan.commit)));
+    put(format_args!(
+        "built from {} at {}{subject}",
+        short_ref(&plan.git_ref),
+        human::short(&plan.commit)
+    ));
     if let Some(blocked) = &plan.blocked {
         put(format_args!("blocked: {blocked}"));
     }
-    put(format_args!("{}, {} of them connected", human::count(plan.total.into(), "target"), plan.connected));
+    put(format_args!(
+        "{}, {} of them connected",
+        human::count(plan.total.into(), "target"),
+        plan.connected
+    ));
     for wave in &plan.waves {
-        let named: Vec<&str> = wave.targets.names.iter().take(NAMED_MAX).map(String::as_str).collect();
+        let named: Vec<&str> =
+            wave.targets.names.iter().take(NAMED_MAX).map(String::as_str).collect();
         let more = wave.targets.count.saturating_sub(named.len() as u64);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         let region = wave.region.as_ref().map(|region| format!(" of {region}")).unwrap_or_default();
@@ -105,20 +119,28 @@ fn text(plan: &PlanView) -> String {
     for check in &plan.checks {
         put(format_args!("  {check}"));
     }
-    for sentence in [&plan.warning, &plan.not_judged, &plan.sensitivity, &plan.capacity, &plan.distribution].into_iter().flatten()
+    for sentence in
+        [&plan.warning, &plan.not_judged, &plan.sensitivity, &plan.capacity, &plan.distribution]
+            .into_iter()
+            .flatten()
     {
         put(format_args!("{sentence}"));
     }
     let settings = &plan.settings;
     put(format_args!("at most {} unavailable at once", settings.max_unavailable));
     if settings.in_place {
-        put(format_args!("services start in place: each target is interrupted while it is changed"));
+        put(format_args!(
+            "services start in place: each target is interrupted while it is changed"
+        ));
     }
     if settings.irreversible {
-        put(format_args!("irreversible: a failing gate pauses the rollout instead of rolling back"));
+        put(format_args!(
+            "irreversible: a failing gate pauses the rollout instead of rolling back"
+        ));
     }
     let timing = &plan.timing;
-    let (least, back) = (human::duration(timing.min_duration_ms), human::duration(timing.min_rollback_ms));
+    let (least, back) =
+        (human::duration(timing.min_duration_ms), human::duration(timing.min_rollback_ms));
     put(format_args!("takes at least {least}; a rollback at least {back}"));
     if plan.purpose == Purpose::Deploy {
         let (pipeline, environment) = (&plan.pipeline, &plan.environment);

@@ -26,7 +26,9 @@ pub async fn run(context: &Context, args: PreviewArgs) -> Result<Exit> {
     let client = context.client()?;
     let id = match ResourceKind::of(&args.id) {
         Some(ResourceKind::Rollout) => args.id,
-        _ => running_rollout(&client, &args.id, choose::named_environment(context, args.env)).await?,
+        _ => {
+            running_rollout(&client, &args.id, choose::named_environment(context, args.env)).await?
+        }
     };
     let value = client.get(&["v1", "rollouts", &id, "preview"], &[]).await?;
     let PreviewView { header, token } = views::read(&value)?;
@@ -39,11 +41,16 @@ pub async fn run(context: &Context, args: PreviewArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn running_rollout(client: &Client, pipeline: &str, environment: Option<String>) -> Result<String> {
+async fn running_rollout(
+    client: &Client,
+    pipeline: &str,
+    environment: Option<String>,
+) -> Result<String> {
     // A mistyped name is an error, not a pipeline without a rollout.
     client.get(&["v1", "pipelines", pipeline], &[]).await?;
     let deployments = choose::deployments(client, Some(pipeline)).await?.into_iter();
-    let mut running: Vec<(String, String)> = deployments.filter_map(|(it, _)| Some((it.environment, it.rollout?))).collect();
+    let mut running: Vec<(String, String)> =
+        deployments.filter_map(|(it, _)| Some((it.environment, it.rollout?))).collect();
     running.retain(|(name, _)| environment.as_ref().is_none_or(|wanted| wanted == name));
     match running.as_slice() {
         [(_, id)] => Ok(id.clone()),
@@ -54,8 +61,12 @@ async fn running_rollout(client: &Client, pipeline: &str, environment: Option<St
         }
         [(first, _), ..] => {
             let names: Vec<&str> = running.iter().map(|(name, _)| name.as_str()).collect();
-            Err(Failure::new(Exit::Usage, "ambiguous", format!("{pipeline} has running rollouts in {}", names.join(", ")))
-                .hint(format!("add --env {first}")))
+            Err(Failure::new(
+                Exit::Usage,
+                "ambiguous",
+                format!("{pipeline} has running rollouts in {}", names.join(", ")),
+            )
+            .hint(format!("add --env {first}")))
         }
     }
 }

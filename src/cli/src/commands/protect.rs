@@ -1,4 +1,5 @@
-//! `swell env protect` and `swell env window`: what an environment demands of releases, and when it takes none.
+//! `swell env protect` and `swell env window`: what an environment demands of releases, and when it
+//! takes none.
 
 use serde_json::{Value, json};
 
@@ -12,7 +13,8 @@ use swell_model::units::Millis;
 pub struct ProtectArgs {
     /// Name of the environment
     pub name: String,
-    /// Take only releases that were built from this branch; a final * matches any rest; can be repeated
+    /// Take only releases that were built from this branch; a final * matches any rest; can be
+    /// repeated
     #[arg(long = "branch", group = "demands", value_name = "BRANCH")]
     pub branches: Vec<String>,
     /// Take only releases that were healthy in this environment first
@@ -24,10 +26,12 @@ pub struct ProtectArgs {
     /// Number of people who must approve each rollout [default: 1 with --approver, else 0]
     #[arg(long, group = "demands", value_name = "COUNT")]
     pub approvals: Option<u32>,
-    /// A person who may approve, by the name of their token; can be repeated [default: every developer]
+    /// A person who may approve, by the name of their token; can be repeated [default: every
+    /// developer]
     #[arg(long = "approver", group = "demands", value_name = "NAME")]
     pub approvers: Vec<String>,
-    /// A developer who may use `swell run`, set flags and undeploy there, as admins may; can be repeated
+    /// A developer who may use `swell run`, set flags and undeploy there, as admins may; can be
+    /// repeated
     #[arg(long = "operator", group = "demands", value_name = "NAME")]
     pub operators: Vec<String>,
 }
@@ -55,7 +59,8 @@ pub enum WindowCommand {
         environment: String,
         /// Name of the window, such as weekend
         name: String,
-        /// Its beginning: a local time such as 2027-12-24T12:00, or a cron expression such as "0 18 * * FRI"
+        /// Its beginning: a local time such as 2027-12-24T12:00, or a cron expression such as "0
+        /// 18 * * FRI"
         #[arg(long, value_name = "WHEN")]
         from: String,
         /// Its end, of the same kind as --from
@@ -78,21 +83,33 @@ pub enum WindowCommand {
 pub(super) async fn change_window(client: &Client, command: WindowCommand) -> Result<Value> {
     match command {
         WindowCommand::Add { environment, name, from, until, time_zone } => {
-            let request = json!({ "name": name, "from": from, "until": until, "time_zone": time_zone });
+            let request =
+                json!({ "name": name, "from": from, "until": until, "time_zone": time_zone });
             client.post(&["v1", "environments", &environment, "freeze-windows"], &request).await
         }
         WindowCommand::Rm { environment, name } => {
-            client.change(&["v1", "environments", &environment, "freeze-windows", &name], &[], None).await
+            client
+                .change(&["v1", "environments", &environment, "freeze-windows", &name], &[], None)
+                .await
         }
     }
 }
 
 /// The lines of `swell env show` about the protection and the windows.
-pub(super) fn lines(context: &Context, environment: &EnvironmentView) -> Vec<(&'static str, String)> {
-    let list = |names: &std::collections::BTreeSet<String>| names.iter().cloned().collect::<Vec<_>>().join(", ");
+pub(super) fn lines(
+    context: &Context,
+    environment: &EnvironmentView,
+) -> Vec<(&'static str, String)> {
+    let list = |names: &std::collections::BTreeSet<String>| {
+        names.iter().cloned().collect::<Vec<_>>().join(", ")
+    };
     let mut lines = Vec::new();
     if let Some(protection) = &environment.protection {
-        let approvers = if protection.approvers.is_empty() { "any developer".to_owned() } else { list(&protection.approvers) };
+        let approvers = if protection.approvers.is_empty() {
+            "any developer".to_owned()
+        } else {
+            list(&protection.approvers)
+        };
         let time = if protection.healthy_for_ms > 0 {
             format!(" for {}", human::setting(protection.healthy_for_ms))
         } else {
@@ -100,21 +117,48 @@ pub(super) fn lines(context: &Context, environment: &EnvironmentView) -> Vec<(&'
         };
         lines.extend([
             ("branches", list(&protection.branches)),
-            ("promotion", protection.from.as_ref().map(|from| format!("healthy in {from}{time}")).unwrap_or_default()),
+            (
+                "promotion",
+                protection
+                    .from
+                    .as_ref()
+                    .map(|from| format!("healthy in {from}{time}"))
+                    .unwrap_or_default(),
+            ),
             (
                 "approvals",
-                if protection.approvals > 0 { format!("{}, by {approvers}", protection.approvals) } else { String::new() },
+                if protection.approvals > 0 {
+                    format!("{}, by {approvers}", protection.approvals)
+                } else {
+                    String::new()
+                },
             ),
             (
                 "operators",
-                ["admins".to_owned()].into_iter().chain(protection.operators.iter().cloned()).collect::<Vec<_>>().join(", "),
+                ["admins".to_owned()]
+                    .into_iter()
+                    .chain(protection.operators.iter().cloned())
+                    .collect::<Vec<_>>()
+                    .join(", "),
             ),
         ]);
     }
     lines.extend(environment.freeze_windows.iter().map(|window| {
-        let (state, at) = if window.active { ("frozen until", window.ends_at) } else { ("next at", window.begins_at) };
-        let terms = format!("from \"{}\" until \"{}\" in {}", window.from, window.until, window.time_zone);
-        ("window", format!("{}: {terms}; {state} {} in your time zone", window.name, human::date_time(at, &context.zone)))
+        let (state, at) = if window.active {
+            ("frozen until", window.ends_at)
+        } else {
+            ("next at", window.begins_at)
+        };
+        let terms =
+            format!("from \"{}\" until \"{}\" in {}", window.from, window.until, window.time_zone);
+        (
+            "window",
+            format!(
+                "{}: {terms}; {state} {} in your time zone",
+                window.name,
+                human::date_time(at, &context.zone)
+            ),
+        )
     }));
     lines
 }

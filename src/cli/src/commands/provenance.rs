@@ -1,4 +1,5 @@
-//! `swell artifact pull`, `key` and `verify`: takes an artifact out of the cluster with its provenance, and checks both anywhere.
+//! `swell artifact pull`, `key` and `verify`: takes an artifact out of the cluster with its
+//! provenance, and checks both anywhere.
 
 use std::{
     fs::File,
@@ -61,9 +62,15 @@ pub async fn key(context: &Context) -> Result<Exit> {
 pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit> {
     let (client, beside) = (context.client()?, file.with_added_extension(EXTENSION));
     let (mut archive, mut provenance) = (NewFile::create(file)?, NewFile::create(&beside)?);
-    let ReleaseView { artifact, .. } = views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
+    let ReleaseView { artifact, .. } =
+        views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
     let size = archive
-        .receive(client.stream(&["v1", "artifacts", &artifact, "content"], &[], HeaderMap::new()).await?, "artifact")
+        .receive(
+            client
+                .stream(&["v1", "artifacts", &artifact, "content"], &[], HeaderMap::new())
+                .await?,
+            "artifact",
+        )
         .await?;
     let written = match client.get(&["v1", "releases", release, "provenance"], &[]).await {
         Err(failure) if failure.code() == "no_provenance" => {
@@ -77,45 +84,70 @@ pub async fn pull(context: &Context, release: &str, file: &Path) -> Result<Exit>
         }
     };
     archive.finish()?;
-    context.output.result(&json!({ "file": file.to_string_lossy(), "digest": artifact, "provenance": written }), || {
-        info([("artifact", format!("{} ({})", file.display(), human::bytes(size))), ("provenance", written.unwrap_or_default())])
-    })?;
+    context.output.result(
+        &json!({ "file": file.to_string_lossy(), "digest": artifact, "provenance": written }),
+        || {
+            info([
+                ("artifact", format!("{} ({})", file.display(), human::bytes(size))),
+                ("provenance", written.unwrap_or_default()),
+            ])
+        },
+    )?;
     Ok(Exit::Done)
 }
 
 /// Runs `swell artifact verify`, which asks no server.
 pub async fn verify(context: &Context, args: VerifyArgs) -> Result<Exit> {
-    let statement = tokio::task::spawn_blocking(move || checked_statement(args)).await.map_err(not_verified)??;
-    if statement["predicate"]["runDetails"]["builder"]["id"].as_str().is_some_and(|id| id.ends_with(":unisolated")) {
+    let statement = tokio::task::spawn_blocking(move || checked_statement(args))
+        .await
+        .map_err(not_verified)??;
+    if statement["predicate"]["runDetails"]["builder"]["id"]
+        .as_str()
+        .is_some_and(|id| id.ends_with(":unisolated"))
+    {
         context.output.warn("the build was NOT ISOLATED, so other builds of its runner may have changed the artifact");
     }
-    context.output.result(&json!({ "verified": true, "statement": statement }), || describe(&statement))?;
+    context
+        .output
+        .result(&json!({ "verified": true, "statement": statement }), || describe(&statement))?;
     Ok(Exit::Done)
 }
 
-fn checked_statement(VerifyArgs { file, key, provenance, pipeline, commit, sbom }: VerifyArgs) -> Result<Value> {
+fn checked_statement(
+    VerifyArgs { file, key, provenance, pipeline, commit, sbom }: VerifyArgs,
+) -> Result<Value> {
     let envelope = read_small(&provenance.unwrap_or_else(|| file.with_added_extension(EXTENSION)))?;
     let statement = open_envelope(&envelope, &read_small(&key)?).map_err(not_verified)?;
     let statement: Value = serde_json::from_slice(&statement).map_err(not_verified)?;
     let commit = commit.map(|commit| commit.as_str().to_owned());
-    let expected = Expected { artifact: hash(&file)?, sbom: sbom.as_deref().map(hash).transpose()?, pipeline, commit };
+    let expected = Expected {
+        artifact: hash(&file)?,
+        sbom: sbom.as_deref().map(hash).transpose()?,
+        pipeline,
+        commit,
+    };
     expected.check(&statement).map_err(not_verified)?;
     Ok(statement)
 }
 
 fn describe(statement: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let (definition, run) = (&statement["predicate"]["buildDefinition"], &statement["predicate"]["runDetails"]);
+    let (definition, run) =
+        (&statement["predicate"]["buildDefinition"], &statement["predicate"]["runDetails"]);
     let (asked, internal) = (&definition["externalParameters"], &definition["internalParameters"]);
     let ledger = internal["findings"]["egress"]["entries"].as_array().into_iter().flatten();
-    let reached =
-        ledger.filter(|entry| entry["outcome"] == "reached").map(|entry| format!("{}:{}", text(&entry["host"]), entry["port"]));
+    let reached = ledger
+        .filter(|entry| entry["outcome"] == "reached")
+        .map(|entry| format!("{}:{}", text(&entry["host"]), entry["port"]));
     let details = info([
         ("artifact", format!("sha256:{}", text(&statement["subject"][0]["digest"]["sha256"]))),
         ("pipeline", text(&asked["pipeline"])),
         ("repository", text(&asked["repository"])),
         ("commit", text(&asked["commit"])),
-        ("attempt", format!("{} on {}", text(&run["metadata"]["invocationId"]), text(&internal["runner"]))),
+        (
+            "attempt",
+            format!("{} on {}", text(&run["metadata"]["invocationId"]), text(&internal["runner"])),
+        ),
         ("finished", text(&run["metadata"]["finishedOn"])),
         ("builder", text(&run["builder"]["id"])),
         ("image", internal["findings"]["image"].as_str().unwrap_or("host").to_owned()),
@@ -131,7 +163,8 @@ fn hash(path: &Path) -> Result<Digest> {
 
 fn read_small(path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(ENVELOPE_BYTES_MAX).read_to_end(&mut bytes));
+    let read =
+        File::open(path).and_then(|file| file.take(ENVELOPE_BYTES_MAX).read_to_end(&mut bytes));
     read.map(|_| bytes).map_err(|error| file_error("read", path, &error))
 }
 

@@ -1,4 +1,5 @@
-//! `swell reconfigure`: changes run-time settings without a build, as a new release of the same artifact.
+//! `swell reconfigure`: changes run-time settings without a build, as a new release of the same
+//! artifact.
 
 use std::{collections::BTreeMap, path::PathBuf};
 

@@ -1,4 +1,5 @@
-//! `swell cluster recover` and `swell backup restore`: say what a new generation means, ask, and begin it.
+//! `swell cluster recover` and `swell backup restore`: say what a new generation means, ask, and
+//! begin it.
 
 use serde_json::json;
 
@@ -34,9 +35,11 @@ pub struct RecoverArgs {
 
 /// Restores `backup`, or without one recovers.
 pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArgs) -> Result<Exit> {
-    let (verb, consequences) = if backup.is_some() { ("restore", OF_RESTORE) } else { ("recover", OF_RECOVERY) };
+    let (verb, consequences) =
+        if backup.is_some() { ("restore", OF_RESTORE) } else { ("recover", OF_RECOVERY) };
     let (planned, server) = (backup.clone(), args.server.clone());
-    let (data, point) = locally(context, verb, move |local| local.plan(planned.as_ref(), server)).await?;
+    let (data, point) =
+        locally(context, verb, move |local| local.plan(planned.as_ref(), server)).await?;
     let ids = point.servers.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
     let addresses = point.servers.values().cloned().collect::<Vec<_>>().join(", ");
     let plan = format!(
@@ -50,15 +53,21 @@ pub async fn run(context: &Context, backup: Option<BackupFile>, args: RecoverArg
         point.index,
     );
     if args.dry_run {
-        context.output.result(&json!({ "data": data.to_string_lossy(), "point": point }), || format!("would {plan}\n"))?;
+        context
+            .output
+            .result(&json!({ "data": data.to_string_lossy(), "point": point }), || {
+                format!("would {plan}\n")
+            })?;
         return Ok(Exit::Done);
     }
     context.output.error_line(format!("about to {plan}"));
     choose::confirm(&format!("{verb} the cluster"), args.yes)?;
-    let begun = locally(context, verb, move |local| local.begin_generation(backup.as_ref(), args.server)).await?;
-    context
-        .output
-        .result(&json!(begun), || format!("server {} is the only one of generation {}\n", begun.server, begun.generation))?;
+    let begun =
+        locally(context, verb, move |local| local.begin_generation(backup.as_ref(), args.server))
+            .await?;
+    context.output.result(&json!(begun), || {
+        format!("server {} is the only one of generation {}\n", begun.server, begun.generation)
+    })?;
     if begun.missing_objects > 0 {
         context.output.warn(format!(
             "this folder lacks {} that the cluster needs; push and build again what fails",
@@ -78,6 +87,10 @@ pub async fn locally<T: Send + 'static>(
     work: impl FnOnce(&dyn Recovery) -> anyhow::Result<T> + Send + 'static,
 ) -> Result<T> {
     let local = context.hooks.recovery;
-    let done = tokio::task::spawn_blocking(move || work(local)).await.unwrap_or_else(|error| Err(error.into()));
-    done.map_err(|error| Failure::new(Exit::Failed, code, swell_system::error_chain::chain(&*error)))
+    let done = tokio::task::spawn_blocking(move || work(local))
+        .await
+        .unwrap_or_else(|error| Err(error.into()));
+    done.map_err(|error| {
+        Failure::new(Exit::Failed, code, swell_system::error_chain::chain(&*error))
+    })
 }

@@ -73,9 +73,14 @@ pub struct ProtectionArgs {
 }
 
 async fn change_protection(context: &Context, verb: &str, args: ProtectionArgs) -> Result<()> {
-    let value = context.client()?.post(&["v1", "repositories", &args.name, verb], &json!({ "branch": args.branch })).await?;
+    let value = context
+        .client()?
+        .post(&["v1", "repositories", &args.name, verb], &json!({ "branch": args.branch }))
+        .await?;
     let repository: RepositoryView = views::read(&value)?;
-    context.output.result(&value, || info([("repository", repository.name), ("protected", protected(&repository.protected))]))
+    context.output.result(&value, || {
+        info([("repository", repository.name), ("protected", protected(&repository.protected))])
+    })
 }
 
 fn protected(patterns: &[String]) -> String {
@@ -88,13 +93,24 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
     let now = context.now_ms();
     match command {
         RepoCommand::Create { name, default_branch } => {
-            let value = client.post(&["v1", "repositories"], &json!({ "name": name, "default_branch": default_branch })).await?;
+            let value = client
+                .post(
+                    &["v1", "repositories"],
+                    &json!({ "name": name, "default_branch": default_branch }),
+                )
+                .await?;
             let repository: RepositoryView = views::read(&value)?;
             let (addr, path) = (client.addr(), repository.path.clone());
-            context.output.result(&value, || info([("repository", repository.name), ("address", format!("{addr}{path}"))]))?;
-            let helper = format!("git config credential.{addr}.helper '!swell git-credential --addr {addr}'");
+            context.output.result(&value, || {
+                info([("repository", repository.name), ("address", format!("{addr}{path}"))])
+            })?;
+            let helper = format!(
+                "git config credential.{addr}.helper '!swell git-credential --addr {addr}'"
+            );
             context.output.progress(format!("let git use your token with `{helper}`"));
-            if let Some(file) = crate::trust::file(&context.settings, &context.var).and_then(|file| file.canonicalize().ok()) {
+            if let Some(file) = crate::trust::file(&context.settings, &context.var)
+                .and_then(|file| file.canonicalize().ok())
+            {
                 let setting = format!("git config http.{addr}.sslCAInfo '{}'", file.display());
                 context.output.progress(format!("let git trust the server with `{setting}`"));
             }
@@ -103,12 +119,20 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
                 .progress(format!("push to it with `git remote add swell {addr}{path} && git push swell {default_branch}`"));
         }
         RepoCommand::Edit { name, default_branch, flags } => {
-            return Change::edit(Kind::Repository, &name, json!({ "default_branch": default_branch })).run(context, flags).await;
+            return Change::edit(
+                Kind::Repository,
+                &name,
+                json!({ "default_branch": default_branch }),
+            )
+            .run(context, flags)
+            .await;
         }
         RepoCommand::Rename { name, new_name, flags } => {
             return Change::rename(Kind::Repository, &name, &new_name).run(context, flags).await;
         }
-        RepoCommand::Rm { name, flags } => return Change::remove(Kind::Repository, &name).run(context, flags).await,
+        RepoCommand::Rm { name, flags } => {
+            return Change::remove(Kind::Repository, &name).run(context, flags).await;
+        }
         RepoCommand::Protect(args) => change_protection(context, "protect", args).await?,
         RepoCommand::Unprotect(args) => change_protection(context, "unprotect", args).await?,
         RepoCommand::Ls => {
@@ -116,7 +140,12 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
             let repositories: Vec<RepositoryView> = views::read_all(&items)?;
             let row = |repository: RepositoryView| {
                 let address = format!("{}{}", client.addr(), repository.path);
-                [repository.name, repository.default_branch, address, human::ago(repository.created_at, now)]
+                [
+                    repository.name,
+                    repository.default_branch,
+                    address,
+                    human::ago(repository.created_at, now),
+                ]
             };
             let header = ["REPOSITORY", "BRANCH", "ADDRESS", "CREATED"];
             context.output.result(&json!({ "items": items }), || {
@@ -139,15 +168,26 @@ pub async fn run(context: &Context, command: RepoCommand) -> Result<Exit> {
                     ("created", human::ago(repository.created_at, now)),
                 ]);
                 let row = |r: RefView| {
-                    [short_ref(&r.name).to_owned(), human::short(&r.commit).to_owned(), human::ago(r.moved_at, now), r.moved_by]
+                    [
+                        short_ref(&r.name).to_owned(),
+                        human::short(&r.commit).to_owned(),
+                        human::ago(r.moved_at, now),
+                        r.moved_by,
+                    ]
                 };
-                let more = match u64::from(repository.ref_count).saturating_sub(repository.refs.len() as u64) {
+                let more = match u64::from(repository.ref_count)
+                    .saturating_sub(repository.refs.len() as u64)
+                {
                     0 => String::new(),
                     more => format!("and {more} more; `git ls-remote` lists all\n"),
                 };
                 shown
                     + "\n"
-                    + &table(["REF", "COMMIT", "MOVED", "BY"], repository.refs.into_iter().map(row), "no branches or tags")
+                    + &table(
+                        ["REF", "COMMIT", "MOVED", "BY"],
+                        repository.refs.into_iter().map(row),
+                        "no branches or tags",
+                    )
                     + &more
             })?;
         }

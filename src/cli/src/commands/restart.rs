@@ -1,4 +1,5 @@
-//! `swell restart`: replaces the instances of a pipeline by new ones of the same release, and follows that to its end.
+//! `swell restart`: replaces the instances of a pipeline by new ones of the same release, and
+//! follows that to its end.
 
 use std::time::Duration;
 
@@ -54,7 +55,9 @@ pub async fn run(context: &Context, args: RestartArgs) -> Result<Exit> {
     }
     let deployment: DeploymentView = views::read(&value)?;
     let restart = restart_of(&deployment)?;
-    context.output.result(&value, || format!("{pipeline} in {}: {}\n", deployment.environment, restart.summary))?;
+    context.output.result(&value, || {
+        format!("{pipeline} in {}: {}\n", deployment.environment, restart.summary)
+    })?;
     Ok(match restart.state {
         RestartState::Restarted => Exit::Done,
         RestartState::Restarting => {
@@ -75,8 +78,12 @@ fn restart_of(deployment: &DeploymentView) -> Result<RestartView> {
 }
 
 fn superseded() -> Failure {
-    Failure::new(Exit::Conflict, "superseded", "the restart has ended, and another change has taken its place")
-        .hint("`swell events` says how it ended")
+    Failure::new(
+        Exit::Conflict,
+        "superseded",
+        "the restart has ended, and another change has taken its place",
+    )
+    .hint("`swell events` says how it ended")
 }
 
 /// Keeps `value`, a deployment, up to date until its restart has ended.
@@ -89,12 +96,16 @@ async fn follow(context: &Context, client: &Client, value: &mut Value) -> Result
             context.output.progress(shown.insert(restart.summary.clone()));
         }
         sleep(context.pace.retry_every).await;
-        let answered = poll::answer(context, || choose::deployments(client, Some(first.pipeline.as_str()))).await;
-        let deployments = answered.map_err(|failure| failure.after_change("the restart has begun"))?;
+        let answered =
+            poll::answer(context, || choose::deployments(client, Some(first.pipeline.as_str())))
+                .await;
+        let deployments =
+            answered.map_err(|failure| failure.after_change("the restart has begun"))?;
         let (deployment, newer) = deployments
             .into_iter()
             .find(|(one, _)| {
-                one.restart.as_ref().is_some_and(|its| its.number == restart.number) && one.environment == first.environment
+                one.restart.as_ref().is_some_and(|its| its.number == restart.number)
+                    && one.environment == first.environment
             })
             .ok_or_else(superseded)?;
         (restart, *value) = (restart_of(&deployment)?, newer);

@@ -32,9 +32,15 @@ pub struct RunArgs {
     #[arg(long, short = 'e', value_name = "NAME")]
     pub env: Option<String>,
     /// Run this task of swell.toml in place of a command
-    #[arg(long, value_name = "NAME", conflicts_with = "command", required_unless_present = "command")]
+    #[arg(
+        long,
+        value_name = "NAME",
+        conflicts_with = "command",
+        required_unless_present = "command"
+    )]
     pub task: Option<String>,
-    /// Give it the image, variables and secrets of this service [default: the first that speaks HTTP]
+    /// Give it the image, variables and secrets of this service [default: the first that speaks
+    /// HTTP]
     #[arg(long, value_name = "NAME")]
     pub service: Option<String>,
     /// Run it on this target
@@ -55,7 +61,9 @@ pub struct RunArgs {
 pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
     let (client, is_attached) = (context.client()?, !args.detach && !context.output.json);
     let has_terminal = is_attached && io::stdin().is_terminal() && io::stdout().is_terminal();
-    let size = has_terminal.then(|| terminal_size::terminal_size().map_or((24, 80), |(columns, rows)| (rows.0, columns.0)));
+    let size = has_terminal.then(|| {
+        terminal_size::terminal_size().map_or((24, 80), |(columns, rows)| (rows.0, columns.0))
+    });
     let request = body([
         ("pipeline", Some(json!(args.pipeline))),
         ("environment", choose::named_environment(context, args.env).map(Into::into)),
@@ -70,12 +78,14 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
     let mut value = client.post(&["v1", "tasks"], &request).await?;
     let TaskView { id, release, environment, target, summary, .. } = views::read(&value)?;
     if args.detach {
-        context.output.result(&value, || format!("{id}: {summary}; follow it with `swell task logs {id}`\n"))?;
+        context.output.result(&value, || {
+            format!("{id}: {summary}; follow it with `swell task logs {id}`\n")
+        })?;
         return Ok(Exit::Done);
     }
-    context
-        .output
-        .progress(target.map_or(format!("{id}: {summary}"), |target| format!("{id}: {release} in {environment}, on {target}")));
+    context.output.progress(target.map_or(format!("{id}: {summary}"), |target| {
+        format!("{id}: {release} in {environment}, on {target}")
+    }));
     let mut output = String::new();
     tokio::select! {
         followed = attach(context, &client, &id, (is_attached, has_terminal), &mut output) => followed?,
@@ -94,7 +104,8 @@ pub async fn run(context: &Context, args: RunArgs) -> Result<Exit> {
     Ok(if task.state == TaskState::Succeeded { Exit::Done } else { Exit::Failed })
 }
 
-/// Passes input and output until the command has ended. Output that is not printed goes into `kept`.
+/// Passes input and output until the command has ended. Output that is not printed goes into
+/// `kept`.
 async fn attach(
     context: &Context,
     client: &Client,
@@ -103,7 +114,9 @@ async fn attach(
     kept: &mut String,
 ) -> Result<()> {
     // Until the command runs, Ctrl-C must reach this program.
-    while views::read::<TaskView>(&client.get(&["v1", "tasks", id], &[]).await?)?.state == TaskState::Queued {
+    while views::read::<TaskView>(&client.get(&["v1", "tasks", id], &[]).await?)?.state
+        == TaskState::Queued
+    {
         tokio::time::sleep(context.pace.events_pause).await;
     }
     let _raw = has_terminal.then(RawTerminal::enter);
@@ -120,7 +133,8 @@ async fn attach(
     }
 }
 
-/// Sends standard input to the command. A part that was not taken is sent again, until the command ends.
+/// Sends standard input to the command. A part that was not taken is sent again, until the command
+/// ends.
 async fn send_input(context: &Context, client: &Client, id: &str) -> Infallible {
     let (sender, mut chunks) = mpsc::channel(1);
     // A thread of its own, since nothing ends a read of standard input. An empty chunk is the end.
@@ -137,9 +151,13 @@ async fn send_input(context: &Context, client: &Client, id: &str) -> Infallible 
     while let Some(mut chunk) = chunks.recv().await {
         let is_last = chunk.is_empty();
         loop {
-            let request = json!({ "offset": offset, "data": STANDARD.encode(&chunk), "last": is_last });
-            if let Some(next) =
-                client.post(&["v1", "tasks", id, "input"], &request).await.ok().and_then(|taken| taken["next"].as_u64())
+            let request =
+                json!({ "offset": offset, "data": STANDARD.encode(&chunk), "last": is_last });
+            if let Some(next) = client
+                .post(&["v1", "tasks", id, "input"], &request)
+                .await
+                .ok()
+                .and_then(|taken| taken["next"].as_u64())
             {
                 chunk.drain(..chunk.len().min(next.saturating_sub(offset) as usize));
                 offset = next;
@@ -153,7 +171,8 @@ async fn send_input(context: &Context, client: &Client, id: &str) -> Infallible 
     std::future::pending().await
 }
 
-/// Keeps the terminal from echoing and from interpreting keys, which the command's own terminal does, until it is dropped.
+/// Keeps the terminal from echoing and from interpreting keys, which the command's own terminal
+/// does, until it is dropped.
 struct RawTerminal(Option<Termios>);
 
 impl RawTerminal {

@@ -30,12 +30,20 @@ pub async fn run(context: &Context, command: RunnerCommand) -> Result<Exit> {
         RunnerCommand::Label { name, labels } => {
             edit(context, &name, json!({ "labels": BTreeMap::from_iter(labels) }), false).await?
         }
-        RunnerCommand::Drain { name, detach } => edit(context, &name, json!({ "drained": true }), !detach).await?,
-        RunnerCommand::Resume { name } => edit(context, &name, json!({ "drained": false }), false).await?,
+        RunnerCommand::Drain { name, detach } => {
+            edit(context, &name, json!({ "drained": true }), !detach).await?
+        }
+        RunnerCommand::Resume { name } => {
+            edit(context, &name, json!({ "drained": false }), false).await?
+        }
         RunnerCommand::Rm { name } => {
             context.client()?.change(&["v1", "runners", &name], &[], None).await?;
-            context.output.result(&json!({ "removed": name }), || format!("removed runner {name}\n"))?;
-            context.output.progress(format!("it returns if it connects again; prevent that with `swell token revoke {name}`"));
+            context
+                .output
+                .result(&json!({ "removed": name }), || format!("removed runner {name}\n"))?;
+            context.output.progress(format!(
+                "it returns if it connects again; prevent that with `swell token revoke {name}`"
+            ));
         }
     }
     Ok(Exit::Done)
@@ -43,25 +51,31 @@ pub async fn run(context: &Context, command: RunnerCommand) -> Result<Exit> {
 
 async fn edit(context: &Context, name: &str, request: Value, waits: bool) -> Result<()> {
     let (client, path) = (context.client()?, ["v1", "runners", name]);
-    let (mut value, mut announced) = (client.post(&["v1", "runners", name, "edit"], &request).await?, Vec::new());
+    let (mut value, mut announced) =
+        (client.post(&["v1", "runners", name, "edit"], &request).await?, Vec::new());
     loop {
         let runner: RunnerView = views::read(&value)?;
         if !waits || runner.state != RunnerState::Draining {
             return context.output.result(&value, || text(vec![runner]));
         }
         if runner.builds != announced {
-            context.output.progress(format!("{name} takes no further builds; waiting for {}", runner.builds.join(", ")));
+            context.output.progress(format!(
+                "{name} takes no further builds; waiting for {}",
+                runner.builds.join(", ")
+            ));
             announced = runner.builds;
         }
         tokio::time::sleep(DRAINED_EVERY).await;
         let answered = poll::answer(context, || client.get(&path, &[])).await;
-        value = answered.map_err(|failure| failure.after_change(&format!("{name} takes no further builds")))?;
+        value = answered
+            .map_err(|failure| failure.after_change(&format!("{name} takes no further builds")))?;
     }
 }
 
 fn text(runners: Vec<RunnerView>) -> String {
     let row = |runner: RunnerView| {
-        let (cpus, builds) = (f64::from(runner.cpu_millis) / 1000.0, or_dash(Some(runner.builds.join(","))));
+        let (cpus, builds) =
+            (f64::from(runner.cpu_millis) / 1000.0, or_dash(Some(runner.builds.join(","))));
         [
             runner.name,
             views::name(runner.state),

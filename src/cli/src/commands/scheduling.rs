@@ -14,13 +14,15 @@ pub struct SchedulingArgs {
     /// Branches that are built before all others, such as 'hotfix/*,release'; without a value, none
     #[arg(long, group = "edits", value_name = "BRANCHES", num_args = 0..=1, value_delimiter = ',')]
     pub hotfix: Option<Vec<String>>,
-    /// Branches that are built after all others, until they have waited for 10 minutes; without a value, none
+    /// Branches that are built after all others, until they have waited for 10 minutes; without a
+    /// value, none
     #[arg(long, group = "edits", value_name = "BRANCHES", num_args = 0..=1, value_delimiter = ',')]
     pub background: Option<Vec<String>>,
     /// Labels that a runner must have, such as arch=aarch64,pool=large; without a value, none
     #[arg(long, group = "edits", value_name = "LABELS", num_args = 0..=1, value_delimiter = ',', value_parser = key_value)]
     pub runner_labels: Option<Vec<(String, String)>>,
-    /// Times at which to build without a push, such as '30 2 * * MON-FRI' or @daily; without a value, never
+    /// Times at which to build without a push, such as '30 2 * * MON-FRI' or @daily; without a
+    /// value, never
     #[arg(long, group = "edits", value_name = "EXPRESSION", num_args = 0..=1, default_missing_value = "")]
     pub cron: Option<String>,
     /// Time zone of --cron, such as Europe/Berlin [default: UTC]
@@ -34,8 +36,7 @@ pub struct SchedulingArgs {
 impl SchedulingArgs {
     /// Their part of the request. None without any of them.
     pub fn request(self) -> Option<Value> {
-        let cron =
-            |expression: String| json!({ "expression": expression, "time_zone": self.cron_zone, "git_ref": self.cron_ref });
+        let cron = |expression: String| json!({ "expression": expression, "time_zone": self.cron_zone, "git_ref": self.cron_ref });
         let request = body([
             ("hotfix", self.hotfix.map(Into::into)),
             ("background", self.background.map(Into::into)),
@@ -50,8 +51,13 @@ impl SchedulingArgs {
 pub fn cron_text(context: &Context, scheduling: &SchedulingView) -> String {
     let Some(cron) = &scheduling.cron else { return String::new() };
     let next = match scheduling.next_scheduled_at {
-        Some(at) if at >= context.now_ms() => format!("next in {}", human::duration(at - context.now_ms())),
-        Some(at) => format!("was due {}; check that the ref exists, and the leader's log", human::ago(at, context.now_ms())),
+        Some(at) if at >= context.now_ms() => {
+            format!("next in {}", human::duration(at - context.now_ms()))
+        }
+        Some(at) => format!(
+            "was due {}; check that the ref exists, and the leader's log",
+            human::ago(at, context.now_ms())
+        ),
         None => "this server does not know the time zone; install tzdata".to_owned(),
     };
     format!(

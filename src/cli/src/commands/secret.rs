@@ -1,4 +1,5 @@
-//! `swell secret`: secrets for builds, services and logins. A value is never an argument, which other users and the shell's history see.
+//! `swell secret`: secrets for builds, services and logins. A value is never an argument, which
+//! other users and the shell's history see.
 
 use std::{
     collections::BTreeSet,
@@ -132,7 +133,8 @@ pub struct ScopeArgs {
     /// Allow it for logging in at this host; repeat it for each
     #[arg(long = "host", value_name = "HOST[:PORT]", requires = "pipelines")]
     pub hosts: Vec<String>,
-    /// Branch that builds and services must be from, such as main or release/*; repeat it for each [default: any]
+    /// Branch that builds and services must be from, such as main or release/*; repeat it for each
+    /// [default: any]
     #[arg(long = "branch", value_name = "PATTERN", requires = "pipelines")]
     pub branches: Vec<String>,
 }
@@ -141,11 +143,15 @@ pub struct ScopeArgs {
 pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
     let (client, output) = (context.client()?, &context.output);
     match command {
-        SecretCommand::Set { value, scope: ScopeArgs { pipelines, builds, services, webhooks, hosts, branches } } => {
+        SecretCommand::Set {
+            value,
+            scope: ScopeArgs { pipelines, builds, services, webhooks, hosts, branches },
+        } => {
             let services = services || value.env.is_some();
             let has_use = builds || services || webhooks || !hosts.is_empty();
             if !pipelines.is_empty() && !has_use {
-                let failure = Failure::usage("--pipeline does not say what the secret may be used for");
+                let failure =
+                    Failure::usage("--pipeline does not say what the secret may be used for");
                 return Err(failure.hint("add --builds, --services, --webhooks or --host"));
             }
             let scope = json!({
@@ -163,26 +169,46 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
         SecretCommand::Reveal { name, number, env, why } => {
             let request = json!({ "version": number, "environment": env, "why": why });
             let answer = client.post(&["v1", "secrets", &name, "reveal"], &request).await?;
-            let bytes = STANDARD.decode(views::read::<String>(&answer["value_base64"])?).map_err(io::Error::other)?;
+            let bytes = STANDARD
+                .decode(views::read::<String>(&answer["value_base64"])?)
+                .map_err(io::Error::other)?;
             output.bytes(&answer, &bytes)?;
         }
         SecretCommand::History { name } => {
-            show(context, &client.get(&["v1", "secrets", &name], &[]).await?, |secret| history(context, secret))?;
+            show(context, &client.get(&["v1", "secrets", &name], &[]).await?, |secret| {
+                history(context, secret)
+            })?;
             output.progress(format!("`swell audit --subject secret/{name}` lists who read it"));
         }
-        SecretCommand::Rotate { value, follow } => return rotate(context, &client, &value, &follow).await,
+        SecretCommand::Rotate { value, follow } => {
+            return rotate(context, &client, &value, &follow).await;
+        }
         SecretCommand::Revoke { name, number, why } => {
-            let answer = client.post(&["v1", "secrets", &name, "revoke"], &json!({ "version": number, "why": why })).await?;
+            let answer = client
+                .post(
+                    &["v1", "secrets", &name, "revoke"],
+                    &json!({ "version": number, "why": why }),
+                )
+                .await?;
             show(context, &answer, |secret| history(context, secret))?;
         }
         SecretCommand::Rm { name, env, force, yes } => {
-            let what = env.as_ref().map_or_else(|| format!("secret {name}"), |env| format!("secret {name} in {env}"));
+            let what = env
+                .as_ref()
+                .map_or_else(|| format!("secret {name}"), |env| format!("secret {name} in {env}"));
             if !yes {
-                return Err(Failure::usage(format!("this destroys every version of {what}")).hint("confirm it with --yes"));
+                return Err(Failure::usage(format!("this destroys every version of {what}"))
+                    .hint("confirm it with --yes"));
             }
-            let query: Vec<_> = env.map(|env| ("environment", env)).into_iter().chain([("force", force.to_string())]).collect();
+            let query: Vec<_> = env
+                .map(|env| ("environment", env))
+                .into_iter()
+                .chain([("force", force.to_string())])
+                .collect();
             client.change(&["v1", "secrets", &name], &query, None).await?;
-            output.result(&json!({ "name": name, "removed": true }), || format!("removed {what}\n"))?;
+            output.result(&json!({ "name": name, "removed": true }), || {
+                format!("removed {what}\n")
+            })?;
         }
     }
     Ok(Exit::Done)
@@ -190,7 +216,8 @@ pub async fn run(context: &Context, command: SecretCommand) -> Result<Exit> {
 
 async fn set(client: &Client, args: &ValueArgs, scope: Option<Value>) -> Result<Value> {
     let is_given = !args.keep_value && args.vault.is_none();
-    let value = if is_given { Some(STANDARD.encode(read_value(args.file.as_deref())?)) } else { None };
+    let value =
+        if is_given { Some(STANDARD.encode(read_value(args.file.as_deref())?)) } else { None };
     let request = json!({
         "name": args.name, "environment": args.env, "value_base64": value, "vault": args.vault, "scope": scope, "why": args.why,
     });
@@ -199,10 +226,13 @@ async fn set(client: &Client, args: &ValueArgs, scope: Option<Value>) -> Result<
 
 fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
     let hint = "pipe it in, or give --file, --vault or --keep-value";
-    let failed = |error: io::Error| file_error("read", file.unwrap_or(Path::new("standard input")), &error);
+    let failed =
+        |error: io::Error| file_error("read", file.unwrap_or(Path::new("standard input")), &error);
     let source: Box<dyn Read> = match file {
         Some(file) => Box::new(File::open(file).map_err(failed)?),
-        None if io::stdin().is_terminal() => return Err(Failure::usage("a value that is typed would be shown").hint(hint)),
+        None if io::stdin().is_terminal() => {
+            return Err(Failure::usage("a value that is typed would be shown").hint(hint));
+        }
         None => Box::new(io::stdin()),
     };
     let mut bytes = Vec::new();
@@ -221,13 +251,26 @@ fn without_line_ending(bytes: &[u8]) -> &[u8] {
     lines.next().filter(|_| lines.next().is_none()).map_or(bytes, str::as_bytes)
 }
 
-/// Rolls out one deployment after the other, and stops at the first that fails: the value may be wrong.
-async fn rotate(context: &Context, client: &Client, args: &ValueArgs, following: &FollowArgs) -> Result<Exit> {
+/// Rolls out one deployment after the other, and stops at the first that fails: the value may be
+/// wrong.
+async fn rotate(
+    context: &Context,
+    client: &Client,
+    args: &ValueArgs,
+    following: &FollowArgs,
+) -> Result<Exit> {
     // A mistyped name, or a forgotten environment, must not make a new value that nothing uses.
     let mut answer = client.get(&["v1", "secrets", &args.name], &[]).await?;
     let before: SecretView = views::read(&answer)?;
-    if !args.keep_value && args.env.is_none() && before.entries.iter().all(|entry| entry.environment.is_some()) {
-        return Err(Failure::usage(format!("secret {} has a value for each environment", args.name)).hint("name one with --env"));
+    if !args.keep_value
+        && args.env.is_none()
+        && before.entries.iter().all(|entry| entry.environment.is_some())
+    {
+        return Err(Failure::usage(format!(
+            "secret {} has a value for each environment",
+            args.name
+        ))
+        .hint("name one with --env"));
     }
     let expected = to_rotate(&before, args, !args.keep_value);
     if following.detach && expected.len() > 1 {
@@ -239,7 +282,8 @@ async fn rotate(context: &Context, client: &Client, args: &ValueArgs, following:
     }
     let secret: SecretView = views::read(&answer)?;
     let why = args.why.clone().unwrap_or_else(|| format!("new version of secret {}", args.name));
-    let (mut remaining, mut rollouts, mut text) = (to_rotate(&secret, args, false), Vec::<Value>::new(), String::new());
+    let (mut remaining, mut rollouts, mut text) =
+        (to_rotate(&secret, args, false), Vec::<Value>::new(), String::new());
     let ended: Result<Exit> = async {
         while let Some((pipeline, environment)) = remaining.first().copied() {
             let request = json!({ "pipeline": pipeline, "environment": environment, "why": why });
@@ -266,34 +310,63 @@ async fn rotate(context: &Context, client: &Client, args: &ValueArgs, following:
     .await;
     if !remaining.is_empty() {
         // Without `--env` it would also roll out the values that environments have of their own.
-        let command =
-            |&(_, environment): &(&str, &str)| format!("`swell secret rotate {} --env {environment} --keep-value`", args.name);
-        let commands = Vec::from_iter(remaining.iter().map(command).collect::<BTreeSet<_>>()).join(", ");
-        context
-            .output
-            .warn(format!("still to be rolled out: {}; once no rollout is open, go on with {commands}", listed(&remaining)));
+        let command = |&(_, environment): &(&str, &str)| {
+            format!("`swell secret rotate {} --env {environment} --keep-value`", args.name)
+        };
+        let commands =
+            Vec::from_iter(remaining.iter().map(command).collect::<BTreeSet<_>>()).join(", ");
+        context.output.warn(format!(
+            "still to be rolled out: {}; once no rollout is open, go on with {commands}",
+            listed(&remaining)
+        ));
     }
-    let remaining: Value =
-        remaining.iter().map(|(pipeline, environment)| json!({ "pipeline": pipeline, "environment": environment })).collect();
+    let remaining: Value = remaining
+        .iter()
+        .map(|(pipeline, environment)| json!({ "pipeline": pipeline, "environment": environment }))
+        .collect();
     let exit = ended.map_err(|failure| failure.with_field("remaining", remaining.clone()))?;
-    let text = if rollouts.is_empty() { format!("no release runs with an older version of {}\n", args.name) } else { text };
-    context.output.result(&json!({ "secret": answer, "rollouts": rollouts, "remaining": remaining }), || text)?;
+    let text = if rollouts.is_empty() {
+        format!("no release runs with an older version of {}\n", args.name)
+    } else {
+        text
+    };
+    context.output.result(
+        &json!({ "secret": answer, "rollouts": rollouts, "remaining": remaining }),
+        || text,
+    )?;
     Ok(exit)
 }
 
-/// The pipelines and environments that a rotation rolls out to. A value that is yet to be set outdates those with the current one too.
-fn to_rotate<'a>(secret: &'a SecretView, args: &ValueArgs, is_yet_to_be_set: bool) -> BTreeSet<(&'a str, &'a str)> {
-    let has_own = |environment: &str| secret.entries.iter().any(|entry| entry.environment.as_deref() == Some(environment));
-    let is_meant =
-        |environment: &str| args.env.as_deref().map_or(args.keep_value || !has_own(environment), |env| env == environment);
-    let usages =
-        secret.usages.iter().flatten().filter(|usage| (usage.outdated || is_yet_to_be_set) && is_meant(&usage.environment));
+/// The pipelines and environments that a rotation rolls out to. A value that is yet to be set
+/// outdates those with the current one too.
+fn to_rotate<'a>(
+    secret: &'a SecretView,
+    args: &ValueArgs,
+    is_yet_to_be_set: bool,
+) -> BTreeSet<(&'a str, &'a str)> {
+    let has_own = |environment: &str| {
+        secret.entries.iter().any(|entry| entry.environment.as_deref() == Some(environment))
+    };
+    let is_meant = |environment: &str| {
+        args.env
+            .as_deref()
+            .map_or(args.keep_value || !has_own(environment), |env| env == environment)
+    };
+    let usages = secret
+        .usages
+        .iter()
+        .flatten()
+        .filter(|usage| (usage.outdated || is_yet_to_be_set) && is_meant(&usage.environment));
     usages.map(|usage| (usage.pipeline.as_str(), usage.environment.as_str())).collect()
 }
 
 /// `billing in production, shop in staging`
 fn listed(deployments: &BTreeSet<(&str, &str)>) -> String {
-    deployments.iter().map(|(pipeline, environment)| format!("{pipeline} in {environment}")).collect::<Vec<_>>().join(", ")
+    deployments
+        .iter()
+        .map(|(pipeline, environment)| format!("{pipeline} in {environment}"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// The pipelines and environments that run with an older version.
@@ -319,13 +392,25 @@ fn show(context: &Context, answer: &Value, text: impl FnOnce(&SecretView) -> Str
 }
 
 fn overview(context: &Context, secrets: &[SecretView]) -> String {
-    let entries = secrets.iter().flat_map(|secret| secret.entries.iter().map(move |entry| (secret, entry)));
+    let entries =
+        secrets.iter().flat_map(|secret| secret.entries.iter().map(move |entry| (secret, entry)));
     let rows = entries.filter_map(|(secret, entry)| {
-        let (current, environment) = (entry.versions.first()?, entry.environment.clone().unwrap_or_else(|| "-".to_owned()));
+        let (current, environment) =
+            (entry.versions.first()?, entry.environment.clone().unwrap_or_else(|| "-".to_owned()));
         let age = human::ago(current.created_at, context.now_ms());
-        Some([secret.name.clone(), environment, current.number.to_string(), age, Scope::from(entry.scope.clone()).to_string()])
+        Some([
+            secret.name.clone(),
+            environment,
+            current.number.to_string(),
+            age,
+            Scope::from(entry.scope.clone()).to_string(),
+        ])
     });
-    table(["NAME", "ENVIRONMENT", "VERSION", "SET", "FOR"], rows, "no secrets; `swell secret set` makes one")
+    table(
+        ["NAME", "ENVIRONMENT", "VERSION", "SET", "FOR"],
+        rows,
+        "no secrets; `swell secret set` makes one",
+    )
 }
 
 fn history(context: &Context, secret: &SecretView) -> String {
@@ -337,7 +422,8 @@ fn history(context: &Context, secret: &SecretView) -> String {
                 (_, None) => "former",
                 (_, Some(_)) => "revoked",
             };
-            let usages = secret.usages.iter().flatten().filter(|usage| usage.version == version.number);
+            let usages =
+                secret.usages.iter().flatten().filter(|usage| usage.version == version.number);
             rows.push([
                 version.number.to_string(),
                 entry.environment.clone().unwrap_or_else(|| "-".to_owned()),
@@ -345,11 +431,18 @@ fn history(context: &Context, secret: &SecretView) -> String {
                 human::date_time(version.created_at, &context.zone),
                 version.by.clone(),
                 version.vault.clone().unwrap_or_else(|| "cluster".to_owned()),
-                usages.map(|usage| format!("{} in {}", usage.release, usage.environment)).collect::<Vec<_>>().join(", "),
+                usages
+                    .map(|usage| format!("{} in {}", usage.release, usage.environment))
+                    .collect::<Vec<_>>()
+                    .join(", "),
             ]);
         }
     }
-    table(["VERSION", "ENVIRONMENT", "STATE", "SET", "BY", "KEPT IN", "PINNED BY"], rows, "no versions")
+    table(
+        ["VERSION", "ENVIRONMENT", "STATE", "SET", "BY", "KEPT IN", "PINNED BY"],
+        rows,
+        "no versions",
+    )
 }
 
 #[cfg(test)]
@@ -358,7 +451,13 @@ mod tests {
 
     #[test]
     fn only_a_single_line_of_text_loses_its_ending() {
-        assert!([&b"a "[..], b"a \n", b"a \r\n"].iter().all(|line| without_line_ending(line) == b"a "));
-        assert!([&b"a\nb\n"[..], b"a\n\n", b"\xff\n", b""].iter().all(|other| without_line_ending(other) == *other));
+        assert!(
+            [&b"a "[..], b"a \n", b"a \r\n"].iter().all(|line| without_line_ending(line) == b"a ")
+        );
+        assert!(
+            [&b"a\nb\n"[..], b"a\n\n", b"\xff\n", b""]
+                .iter()
+                .all(|other| without_line_ending(other) == *other)
+        );
     }
 }

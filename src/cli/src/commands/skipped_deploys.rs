@@ -1,4 +1,5 @@
-//! Automatic deploys that did not start, as text. No rollout tells of them, only events of their release.
+//! Automatic deploys that did not start, as text. No rollout tells of them, only events of their
+//! release.
 
 use super::choose;
 use crate::{client::Client, failure::Result, human, views};
@@ -8,7 +9,8 @@ use swell_model::event::EventKind;
 /// How many events of a release are read.
 const EVENTS_MAX: usize = 100;
 
-/// A line for each environment to which `release` was not deployed automatically, and has not been since.
+/// A line for each environment to which `release` was not deployed automatically, and has not been
+/// since.
 pub async fn text(client: &Client, release: Option<&str>) -> String {
     let Some(release) = release else { return String::new() };
     // The lines only add to an answer, which is worth showing without them.
@@ -26,11 +28,17 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
     if skipped.is_empty() {
         return Ok(out);
     }
-    let deployments = choose::deployments(client, release.split_once('@').map(|(pipeline, _)| pipeline)).await?;
+    let deployments =
+        choose::deployments(client, release.split_once('@').map(|(pipeline, _)| pipeline)).await?;
     for event in &skipped {
         let environment = event.data.get("environment");
-        let is_concerned = |deployment: &DeploymentView| environment.is_none_or(|name| *name == deployment.environment);
-        if deployments.iter().any(|(deployment, _)| is_concerned(deployment) && has_had(deployment, release)) {
+        let is_concerned = |deployment: &DeploymentView| {
+            environment.is_none_or(|name| *name == deployment.environment)
+        };
+        if deployments
+            .iter()
+            .any(|(deployment, _)| is_concerned(deployment) && has_had(deployment, release))
+        {
             continue;
         }
         let place = environment.map(|name| format!(" to {name}")).unwrap_or_default();
@@ -40,9 +48,11 @@ async fn lines(client: &Client, release: &str) -> Result<String> {
     Ok(out)
 }
 
-/// The first event of the build that made `release`. The archive knows which segments have a build, but asks each about a release.
+/// The first event of the build that made `release`. The archive knows which segments have a build,
+/// but asks each about a release.
 async fn build_start(client: &Client, release: &str) -> Result<Option<String>> {
-    let ReleaseView { build, .. } = views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
+    let ReleaseView { build, .. } =
+        views::read(&client.get(&["v1", "releases", release], &[]).await?)?;
     let first = client.list(&["v1", "events"], &[("subject", format!("build/{build}"))], 1).await?;
     Ok(views::read_all::<EventView>(&first)?.pop().map(|event| event.seq))
 }

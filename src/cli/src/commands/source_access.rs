@@ -9,7 +9,8 @@ use crate::failure::{Failure, Result, file_error};
 /// Access of a pipeline to private repositories.
 #[derive(Debug, clap::Args)]
 pub struct SourceAccessArgs {
-    /// Address of a private repository, or of a group of them, to log in at for the source and for submodules
+    /// Address of a private repository, or of a group of them, to log in at for the source and for
+    /// submodules
     #[arg(long, group = "edits", value_name = "URL", requires = "login_secret")]
     login: Option<String>,
     /// Name of the secret with the token, or for ssh with the deploy key
@@ -33,12 +34,16 @@ impl SourceAccessArgs {
     /// The login to add, as the API takes it.
     pub fn login(&self) -> Result<Option<Value>> {
         let Some(address) = &self.login else { return Ok(None) };
-        let host_keys = self.host_keys.as_deref().map(read_host_keys).transpose()?.unwrap_or_default();
-        Ok(Some(json!({ "address": address, "secret": self.login_secret, "user": self.login_user, "host_keys": host_keys })))
+        let host_keys =
+            self.host_keys.as_deref().map(read_host_keys).transpose()?.unwrap_or_default();
+        Ok(Some(
+            json!({ "address": address, "secret": self.login_secret, "user": self.login_user, "host_keys": host_keys }),
+        ))
     }
 }
 
-/// Reads lines of `[HOST] TYPE BASE64`. Those of several hosts are refused: each of them could pose as this one.
+/// Reads lines of `[HOST] TYPE BASE64`. Those of several hosts are refused: each of them could pose
+/// as this one.
 fn read_host_keys(path: &Path) -> Result<Vec<String>> {
     let text = std::fs::read_to_string(path).map_err(|error| file_error("read", path, &error))?;
     let wrong = || {
@@ -46,10 +51,14 @@ fn read_host_keys(path: &Path) -> Result<Vec<String>> {
             .hint("write it with `ssh-keyscan HOST`, and compare the keys with those that the host's operator publishes")
     };
     let (mut keys, mut first_host) = (Vec::new(), None);
-    for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    for line in
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+    {
         keys.push(match line.split_whitespace().collect::<Vec<_>>()[..] {
             [kind, key, ..] if key.starts_with("AAAA") => format!("{kind} {key}"),
-            [host, kind, key, ..] if key.starts_with("AAAA") && *first_host.get_or_insert(host) == host => {
+            [host, kind, key, ..]
+                if key.starts_with("AAAA") && *first_host.get_or_insert(host) == host =>
+            {
                 format!("{kind} {key}")
             }
             _ => return Err(wrong()),

@@ -24,7 +24,9 @@ use swell_api::{
     pipeline::PipelineView,
     release::ReleaseView,
 };
-use swell_model::{build::cache::CacheResult, ids::ReleaseId, rollout::RolloutState, units::Millis};
+use swell_model::{
+    build::cache::CacheResult, ids::ReleaseId, rollout::RolloutState, units::Millis,
+};
 
 /// `swell status [ID]`
 #[derive(Debug, clap::Args)]
@@ -57,22 +59,22 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
     let client = context.client()?;
     let Some(kind) = ResourceKind::of(&id) else {
         if args.watch {
-            return Err(
-                Failure::usage(format!("`{id}` cannot be watched")).hint("watch a build (b42), a rollout (r7), or the overview")
-            );
+            return Err(Failure::usage(format!("`{id}` cannot be watched"))
+                .hint("watch a build (b42), a rollout (r7), or the overview"));
         }
         if id.parse::<ReleaseId>().is_ok() {
             return release(context, &id).await;
         }
         let pipeline = client.get(&["v1", "pipelines", &id], &[]).await?;
         let mut overview = Overview::read(&client, Filter::Pipeline(&id)).await?;
-        let PipelineView { skipped_pushes: skipped, newest_release, failure, .. } = views::read(&pipeline)?;
+        let PipelineView { skipped_pushes: skipped, newest_release, failure, .. } =
+            views::read(&pipeline)?;
         let failing = failure.map(|why| format!("\nfailing: {why}\n")).unwrap_or_default();
         let not_deployed = skipped_deploys::text(&client, newest_release.as_deref()).await;
         overview.json["pipeline"] = pipeline;
-        context
-            .output
-            .result(&overview.json, || overview.text(context) + &failing + &not_deployed + &skipped_pushes(context, &skipped))?;
+        context.output.result(&overview.json, || {
+            overview.text(context) + &failing + &not_deployed + &skipped_pushes(context, &skipped)
+        })?;
         return Ok(Exit::Done);
     };
     let mut first = client.get(&["v1", kind.collection(), &id], &[]).await?;
@@ -88,7 +90,9 @@ pub async fn run(context: &Context, args: StatusArgs) -> Result<Exit> {
     }
     let resource = FollowedResource::read(kind, &first)?;
     let more = match &resource {
-        FollowedResource::Build(build) => skipped_deploys::text(&client, build.release.as_deref()).await,
+        FollowedResource::Build(build) => {
+            skipped_deploys::text(&client, build.release.as_deref()).await
+        }
         FollowedResource::Rollout(_) => {
             let (value, lines) = distribution::spread(&client, &id).await.unwrap_or_default();
             first["spread"] = value;
@@ -106,7 +110,15 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
     match resource {
         FollowedResource::Build(build) => {
             out += &info([
-                ("requested", format!("{} by {} ({})", human::ago(build.created_at, now), build.by, views::name(build.cause))),
+                (
+                    "requested",
+                    format!(
+                        "{} by {} ({})",
+                        human::ago(build.created_at, now),
+                        build.by,
+                        views::name(build.cause)
+                    ),
+                ),
                 ("commit", build.commit.clone()),
                 ("artifact", build.artifact.clone().unwrap_or_default()),
                 ("unchanged since", build.unchanged_since.clone().unwrap_or_default()),
@@ -120,20 +132,28 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
                     attempt.end.map_or_else(|| "running".to_owned(), views::name)
                 );
                 for phase in &attempt.phases {
-                    let took = human::duration(phase.ended_at.unwrap_or(now).saturating_sub(phase.started_at));
+                    let took = human::duration(
+                        phase.ended_at.unwrap_or(now).saturating_sub(phase.started_at),
+                    );
                     let how = match (phase.skipped, phase.ended_at, phase.exit_code) {
                         (true, ..) => "skipped".to_owned(),
                         (_, None, _) => format!("running for {took}"),
-                        (_, Some(_), Some(code)) if code != 0 => format!("exit {code} after {took}"),
+                        (_, Some(_), Some(code)) if code != 0 => {
+                            format!("exit {code} after {took}")
+                        }
                         _ => took,
                     };
-                    let memory =
-                        phase.memory_peak_bytes.map(|peak| format!(", peak memory {}", human::bytes(peak))).unwrap_or_default();
+                    let memory = phase
+                        .memory_peak_bytes
+                        .map(|peak| format!(", peak memory {}", human::bytes(peak)))
+                        .unwrap_or_default();
                     out += &format!("  {:9} {how}{memory}\n", phase.phase.name());
                 }
                 if let Some(tests) = &attempt.tests {
-                    out +=
-                        &format!("  {:9} {} passed, {} failed, {} skipped\n", "tests", tests.passed, tests.failed, tests.skipped);
+                    out += &format!(
+                        "  {:9} {} passed, {} failed, {} skipped\n",
+                        "tests", tests.passed, tests.failed, tests.skipped
+                    );
                 }
                 out += &caches(&attempt.caches);
                 for (name, digest) in [("image", &attempt.image), ("sbom", &attempt.sbom)] {
@@ -147,29 +167,60 @@ pub fn text(context: &Context, resource: &FollowedResource) -> String {
         }
         FollowedResource::Rollout(rollout) => {
             let is_blocked = rollout.state == RolloutState::Blocked;
-            let pause =
-                rollout.paused.as_ref().map(|pause| human::attribution(&pause.by, pause.why.as_deref())).unwrap_or_default();
+            let pause = rollout
+                .paused
+                .as_ref()
+                .map(|pause| human::attribution(&pause.by, pause.why.as_deref()))
+                .unwrap_or_default();
             // A pause and the wait for its end have the same reason.
-            let reason = rollout.paused.as_ref().and_then(|pause| pause.why.as_ref()).map(|why| format!(": {why}"));
+            let reason = rollout
+                .paused
+                .as_ref()
+                .and_then(|pause| pause.why.as_ref())
+                .map(|why| format!(": {why}"));
             let waits_for = rollout.waits_for.as_deref().unwrap_or_default();
-            let waits_for = reason.and_then(|reason| waits_for.strip_suffix(&reason)).unwrap_or(waits_for).to_owned();
+            let waits_for = reason
+                .and_then(|reason| waits_for.strip_suffix(&reason))
+                .unwrap_or(waits_for)
+                .to_owned();
             let warm = traffic::split(rollout).and_then(|split| traffic::warm(split, now));
             out += &info([
                 ("requested", format!("{} by {}", human::ago(rollout.created_at, now), rollout.by)),
                 ("why", rollout.why.clone().unwrap_or_default()),
-                ("now", rollout.health.as_ref().map(|now| format!("{}: {}", now.state.name(), now.summary)).unwrap_or_default()),
+                (
+                    "now",
+                    rollout
+                        .health
+                        .as_ref()
+                        .map(|now| format!("{}: {}", now.state.name(), now.summary))
+                        .unwrap_or_default(),
+                ),
                 ("stable", rollout.stable.clone().unwrap_or_default()),
-                ("traffic", traffic::position(rollout).into_iter().chain(warm).collect::<Vec<_>>().join("; ")),
+                (
+                    "traffic",
+                    traffic::position(rollout)
+                        .into_iter()
+                        .chain(warm)
+                        .collect::<Vec<_>>()
+                        .join("; "),
+                ),
                 ("note", rollout.not_judged.clone().unwrap_or_default()),
                 ("paused", pause),
                 (if is_blocked { "blocked" } else { "waiting for" }, waits_for),
             ]);
             for wave in &rollout.waves {
                 let at = counts(&wave.counts, wave.targets.count);
-                out += &format!("  wave {}/{}  {:8} {at}\n", wave.number, rollout.waves.len(), wave.state.name());
+                out += &format!(
+                    "  wave {}/{}  {:8} {at}\n",
+                    wave.number,
+                    rollout.waves.len(),
+                    wave.state.name()
+                );
             }
             let mut once = Once::after(&out);
-            out.extend(rollout.verdicts.iter().map(|record| format!("  {}\n", verdict(record, &mut once))));
+            out.extend(
+                rollout.verdicts.iter().map(|record| format!("  {}\n", verdict(record, &mut once))),
+            );
             out.extend(traffic::arms(rollout).map(traffic::comparison));
         }
     }
@@ -185,9 +236,12 @@ fn caches(caches: &[CacheView]) -> String {
         return String::new();
     }
     let line = |cache: &CacheView| {
-        let restored =
-            cache.restored_from.as_ref().map(|build| format!(", from {build} in {}", human::duration(cache.restore_ms)));
-        let saved = cache.uploaded_bytes.map(|bytes| format!(", saved with {} new", human::bytes(bytes)));
+        let restored = cache
+            .restored_from
+            .as_ref()
+            .map(|build| format!(", from {build} in {}", human::duration(cache.restore_ms)));
+        let saved =
+            cache.uploaded_bytes.map(|bytes| format!(", saved with {} new", human::bytes(bytes)));
         format!(
             "  {:9} {}: {}{}{}\n",
             "",
@@ -198,7 +252,12 @@ fn caches(caches: &[CacheView]) -> String {
         )
     };
     let hits = caches.iter().filter(|cache| cache.result == CacheResult::Hit).count();
-    format!("  {:9} {hits} of {} hit\n{}", "caches", caches.len(), caches.iter().map(line).collect::<String>())
+    format!(
+        "  {:9} {hits} of {} hit\n{}",
+        "caches",
+        caches.len(),
+        caches.iter().map(line).collect::<String>()
+    )
 }
 
 /// The egress ledger, a line for each entry.
@@ -207,11 +266,14 @@ fn egress(ledger: &EgressView) -> String {
         let port = entry.port.map(|port| format!(":{port}")).unwrap_or_default();
         let bytes = match (entry.sent_bytes, entry.received_bytes) {
             (0, 0) => String::new(),
-            (sent, received) => format!(", sent {}, received {}", human::bytes(sent), human::bytes(received)),
+            (sent, received) => {
+                format!(", sent {}, received {}", human::bytes(sent), human::bytes(received))
+            }
         };
         format!("{}{port} {} ({}x){bytes}", entry.host, entry.outcome.name(), entry.count)
     };
-    let omitted = (ledger.omitted > 0).then(|| format!("further tries that failed: {}", ledger.omitted));
+    let omitted =
+        (ledger.omitted > 0).then(|| format!("further tries that failed: {}", ledger.omitted));
     let incomplete = ledger.incomplete.then(|| "the traffic of a phase is unknown".to_owned());
     ledger
         .entries
@@ -236,7 +298,10 @@ pub async fn release(context: &Context, id: &str) -> Result<Exit> {
             ("commit", format!("{} ({})", release.commit, release.git_ref)),
             ("artifact", release.artifact),
             ("build", release.build),
-            ("created", format!("{} by {}", human::ago(release.created_at, context.now_ms()), release.by)),
+            (
+                "created",
+                format!("{} by {}", human::ago(release.created_at, context.now_ms()), release.by),
+            ),
         ]) + &not_deployed
     })?;
     Ok(Exit::Done)

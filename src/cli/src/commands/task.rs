@@ -76,9 +76,16 @@ pub async fn run(context: &Context, command: TaskCommand) -> Result<Exit> {
             return Ok(Exit::Done);
         }
         TaskCommand::Show { id } => client.get(&["v1", "tasks", &id], &[]).await?,
-        TaskCommand::Cancel { id, why } => client.post(&["v1", "tasks", &id, "cancel"], &json!({ "why": why })).await?,
+        TaskCommand::Cancel { id, why } => {
+            client.post(&["v1", "tasks", &id, "cancel"], &json!({ "why": why })).await?
+        }
         TaskCommand::Resolve { id, decision, why } => {
-            client.post(&["v1", "tasks", &id, "resolve"], &json!({ "decision": decision, "why": why })).await?
+            client
+                .post(
+                    &["v1", "tasks", &id, "resolve"],
+                    &json!({ "decision": decision, "why": why }),
+                )
+                .await?
         }
     };
     let task: TaskView = views::read(&value)?;
@@ -95,16 +102,17 @@ pub(super) async fn follow_output(
 ) -> Result<()> {
     let mut offset = 0;
     loop {
-        let value = client.get(&["v1", "tasks", id, "output"], &[("offset", format!("{offset}"))]).await?;
+        let value =
+            client.get(&["v1", "tasks", id, "output"], &[("offset", format!("{offset}"))]).await?;
         let part: TaskOutputView = views::read(&value)?;
         if part.skipped > 0 {
-            context.output.warn(format!("{} of output are no longer kept", human::bytes(part.skipped)));
+            context
+                .output
+                .warn(format!("{} of output are no longer kept", human::bytes(part.skipped)));
         }
-        take(
-            &STANDARD
-                .decode(&part.data)
-                .map_err(|_| Failure::new(Exit::Failed, "not_understood", "the server's output is not base64"))?,
-        )?;
+        take(&STANDARD.decode(&part.data).map_err(|_| {
+            Failure::new(Exit::Failed, "not_understood", "the server's output is not base64")
+        })?)?;
         if part.ended {
             return Ok(());
         }
@@ -114,14 +122,33 @@ pub(super) async fn follow_output(
     }
 }
 
-async fn list(context: &Context, client: &Client, pipeline: &str, environment: Option<String>) -> Result<Exit> {
-    let query = Vec::from_iter(choose::named_environment(context, environment).map(|name| ("environment", name)));
+async fn list(
+    context: &Context,
+    client: &Client,
+    pipeline: &str,
+    environment: Option<String>,
+) -> Result<Exit> {
+    let query = Vec::from_iter(
+        choose::named_environment(context, environment).map(|name| ("environment", name)),
+    );
     let value: Value = client.get(&["v1", "pipelines", pipeline, "tasks"], &query).await?;
     let TasksView { items, schedules } = views::read(&value)?;
     context.output.result(&value, || {
         let row = |task: TaskView| {
-            let (when, state) = (human::ago(task.created_at, context.now_ms()), context.output.state(task.state.name()));
-            [task.id, when, task.name, task.kind.name().to_owned(), state, task.release, task.environment, or_dash(task.target)]
+            let (when, state) = (
+                human::ago(task.created_at, context.now_ms()),
+                context.output.state(task.state.name()),
+            );
+            [
+                task.id,
+                when,
+                task.name,
+                task.kind.name().to_owned(),
+                state,
+                task.release,
+                task.environment,
+                or_dash(task.target),
+            ]
         };
         let header = ["RUN", "WHEN", "TASK", "KIND", "STATE", "RELEASE", "ENVIRONMENT", "TARGET"];
         let mut text = table(header, items.into_iter().map(row), "no task has run");
@@ -129,10 +156,15 @@ async fn list(context: &Context, client: &Client, pipeline: &str, environment: O
             let rows = schedules.into_iter().map(|schedule| {
                 let next = schedule
                     .next_at
-                    .map_or("never: check `cron` and `time_zone`".to_owned(), |at| human::date_time(at, &context.zone));
+                    .map_or("never: check `cron` and `time_zone`".to_owned(), |at| {
+                        human::date_time(at, &context.zone)
+                    });
                 [schedule.name, schedule.environment, schedule.cron, schedule.time_zone, next]
             });
-            text += &format!("\n{}", table(["SCHEDULE", "ENVIRONMENT", "CRON", "TIME ZONE", "NEXT"], rows, ""));
+            text += &format!(
+                "\n{}",
+                table(["SCHEDULE", "ENVIRONMENT", "CRON", "TIME ZONE", "NEXT"], rows, "")
+            );
         }
         text
     })?;
@@ -141,9 +173,13 @@ async fn list(context: &Context, client: &Client, pipeline: &str, environment: O
 
 fn text(context: &Context, task: &TaskView) -> String {
     let id = &task.id;
-    let took = task.started_at.zip(task.ended_at).map(|(from, to)| human::duration(to.saturating_sub(from)));
-    let decision =
-        format!("check what it did, then run `swell task resolve {id} DECISION --why TEXT` with succeeded, failed or retry");
+    let took = task
+        .started_at
+        .zip(task.ended_at)
+        .map(|(from, to)| human::duration(to.saturating_sub(from)));
+    let decision = format!(
+        "check what it did, then run `swell task resolve {id} DECISION --why TEXT` with succeeded, failed or retry"
+    );
     info([
         ("run", format!("{id} ({})", task.kind.name())),
         ("state", format!("{}: {}", context.output.state(task.state.name()), task.summary)),
@@ -153,6 +189,9 @@ fn text(context: &Context, task: &TaskView) -> String {
         ("created", format!("{} by {}", human::ago(task.created_at, context.now_ms()), task.by)),
         ("took", took.unwrap_or_default()),
         ("output", format!("swell task logs {id}")),
-        ("next", if task.state == TaskState::Unknown && !task.ended { decision } else { String::new() }),
+        (
+            "next",
+            if task.state == TaskState::Unknown && !task.ended { decision } else { String::new() },
+        ),
     ])
 }

@@ -21,20 +21,36 @@ pub struct TestsArgs {
 /// Runs `swell tests`.
 pub async fn run(context: &Context, TestsArgs { id }: TestsArgs) -> Result<Exit> {
     let value = context.client()?.get(&["v1", "builds", &id.to_string(), "tests"], &[]).await?;
-    let TestResultsView { counts: TestCountsView { passed, failed, skipped, unread_reports }, failures } = views::read(&value)?;
+    let TestResultsView {
+        counts: TestCountsView { passed, failed, skipped, unread_reports },
+        failures,
+    } = views::read(&value)?;
     context.output.result(&value, || {
         let mut text = String::new();
         for FailedTestView { class, name, message, details } in &failures {
-            text +=
-                &format!("{} {}\n", context.output.paint(Tone::Bad, "failed"), human::one_line(&format!("{class} {name}"), 200));
-            let said = if details.contains(message.as_str()) { details.clone() } else { format!("{message}\n{details}") };
+            text += &format!(
+                "{} {}\n",
+                context.output.paint(Tone::Bad, "failed"),
+                human::one_line(&format!("{class} {name}"), 200)
+            );
+            let said = if details.contains(message.as_str()) {
+                details.clone()
+            } else {
+                format!("{message}\n{details}")
+            };
             text.extend(human::printable(&said).lines().map(|line| format!("  | {line}\n")));
         }
-        let listed = if failures.len() < failed as usize { format!(" ({} listed)", failures.len()) } else { String::new() };
+        let listed = if failures.len() < failed as usize {
+            format!(" ({} listed)", failures.len())
+        } else {
+            String::new()
+        };
         text += &format!("{passed} passed, {failed} failed{listed}, {skipped} skipped\n");
         if unread_reports > 0 {
             let reports = human::count(unread_reports.into(), "report");
-            text += &format!("{reports} could not be read; see why: swell logs {id} --search 'test report'\n");
+            text += &format!(
+                "{reports} could not be read; see why: swell logs {id} --search 'test report'\n"
+            );
         }
         text
     })?;

@@ -62,7 +62,8 @@ pub struct CreateArgs {
     /// Label with which the agent must join; repeat it for each label
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = key_value)]
     pub labels: Vec<(String, String)>,
-    /// Address that the agent may name; repeat it for each address [default: the one that it connects from]
+    /// Address that the agent may name; repeat it for each address [default: the one that it
+    /// connects from]
     #[arg(long = "address", value_name = "IP")]
     pub addresses: Vec<IpAddr>,
     /// Environment whose routes the gateway gets; repeat it for each environment
@@ -110,21 +111,34 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<Exit> {
         TokenCommand::Create(args) => return create(context, &client, args).await,
         TokenCommand::Ls { selection, limit } => select(context, &client, selection, limit).await?,
         TokenCommand::Renew { change: args, lifetime } => {
-            change(context, &client, args, "renew", json!({ "lifetime_ms": lifetime.map(|lifetime| lifetime.0) })).await?
+            change(
+                context,
+                &client,
+                args,
+                "renew",
+                json!({ "lifetime_ms": lifetime.map(|lifetime| lifetime.0) }),
+            )
+            .await?
         }
         TokenCommand::Revoke(args) => change(context, &client, args, "revoke", json!({})).await?,
     };
     let tokens: Vec<TokenView> = views::read_all(&items)?;
     // A server lets its own expire only once it has replaced them.
-    let expiring =
-        tokens.iter().filter(|token| token.state == TokenState::Expiring && !token.created_by.starts_with("system:")).count()
-            as u64;
+    let expiring = tokens
+        .iter()
+        .filter(|token| {
+            token.state == TokenState::Expiring && !token.created_by.starts_with("system:")
+        })
+        .count() as u64;
     let header = ["ID", "NAME", "ROLE", "KIND", "STATE", "EXPIRES", "BOUND TO", "CREATED BY"];
     let rows = tokens.into_iter().map(|token| row(context, token));
     context.output.result(&json!({ "items": items }), || table(header, rows, "no such tokens"))?;
     if expiring > 0 {
         let hint = "`swell token renew --role ROLE --state expiring --all` renews those of a role";
-        context.output.warn(format!("{} will expire within 14 days; {hint}", human::count(expiring, "token")));
+        context.output.warn(format!(
+            "{} will expire within 14 days; {hint}",
+            human::count(expiring, "token")
+        ));
     }
     Ok(Exit::Done)
 }
@@ -138,7 +152,9 @@ async fn create(context: &Context, client: &Client, args: CreateArgs) -> Result<
     let value = client.post(&["v1", "tokens"], &body).await?;
     let TokenView { id, token, role, name, expires_at, .. } = views::read(&value)?;
     let until = human::date_time(expires_at, &context.zone);
-    context.output.progress(format!("created token {id} for {role}:{name}, valid until {until}; its secret is shown only now"));
+    context.output.progress(format!(
+        "created token {id} for {role}:{name}, valid until {until}; its secret is shown only now"
+    ));
     context.output.result(&value, || format!("{}\n", token.unwrap_or_default()))?;
     Ok(Exit::Done)
 }
@@ -149,29 +165,47 @@ async fn select(
     Selection { token, role, state }: Selection,
     limit: usize,
 ) -> Result<Vec<Value>> {
-    if let Some(id) = token.as_ref().and_then(|token| token.parse().ok().or_else(|| TokenId::of_serial(token))) {
+    if let Some(id) =
+        token.as_ref().and_then(|token| token.parse().ok().or_else(|| TokenId::of_serial(token)))
+    {
         return Ok(vec![client.get(&["v1", "tokens", &id.to_string()], &[]).await?]);
     }
-    let filters = [("holder", token), ("role", role.map(|role| role.to_string())), ("state", state)];
-    let query: Vec<_> = filters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let filters =
+        [("holder", token), ("role", role.map(|role| role.to_string())), ("state", state)];
+    let query: Vec<_> =
+        filters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     first_items(context, client, &["v1", "tokens"], &query, limit).await
 }
 
 /// Posts `verb` to each selected token that is not revoked, and returns them as they are then.
-async fn change(context: &Context, client: &Client, args: ChangeArgs, verb: &str, mut body: Value) -> Result<Vec<Value>> {
+async fn change(
+    context: &Context,
+    client: &Client,
+    args: ChangeArgs,
+    verb: &str,
+    mut body: Value,
+) -> Result<Vec<Value>> {
     if args.selection.token.is_none() && args.selection.role.is_none() {
-        return Err(Failure::usage(format!("no token to {verb} is named")).hint("give its id, the name of its holder, or --role"));
+        return Err(Failure::usage(format!("no token to {verb} is named"))
+            .hint("give its id, the name of its holder, or --role"));
     }
     // A stale list would leave out the newest tokens.
-    let mut tokens: Vec<TokenView> =
-        views::read_all(&select(context, &client.refusing_stale(), args.selection, usize::MAX).await?)?;
+    let mut tokens: Vec<TokenView> = views::read_all(
+        &select(context, &client.refusing_stale(), args.selection, usize::MAX).await?,
+    )?;
     tokens.retain(|token| token.state != TokenState::Revoked);
     if tokens.is_empty() {
-        let failure = Failure::new(Exit::Failed, "not_found", "there is no such token, or it is revoked already");
+        let failure = Failure::new(
+            Exit::Failed,
+            "not_found",
+            "there is no such token, or it is revoked already",
+        );
         return Err(failure.hint("`swell token ls` lists them"));
     }
     if tokens.len() > 1 && !args.all {
-        let hint = format!("give the id of one (`swell token ls` lists them), or {verb} them all with --all");
+        let hint = format!(
+            "give the id of one (`swell token ls` lists them), or {verb} them all with --all"
+        );
         return Err(Failure::usage(format!("{} tokens are selected", tokens.len())).hint(hint));
     }
     // The caller's own comes last: once that is revoked, it changes no other.
@@ -186,10 +220,16 @@ async fn change(context: &Context, client: &Client, args: ChangeArgs, verb: &str
 }
 
 fn row(context: &Context, token: TokenView) -> [String; 8] {
-    let listed = |values: &[String], none: &str| if values.is_empty() { none.to_owned() } else { values.join(",") };
+    let listed = |values: &[String], none: &str| {
+        if values.is_empty() { none.to_owned() } else { values.join(",") }
+    };
     let bound = match token.region.zip(token.zone) {
         Some((region, zone)) => {
-            format!("{region}/{zone}, {}, labels {}", listed(&token.addresses, "own address"), labels(&token.labels))
+            format!(
+                "{region}/{zone}, {}, labels {}",
+                listed(&token.addresses, "own address"),
+                labels(&token.labels)
+            )
         }
         None if token.role == Role::Gateway => listed(&token.environments, "all environments"),
         None => "-".to_owned(),
@@ -199,7 +239,18 @@ fn row(context: &Context, token: TokenView) -> [String; 8] {
         TokenState::Revoked => Tone::Faint,
         _ => Tone::Bad,
     };
-    let (state, expires) =
-        (context.output.paint(tone, &views::name(token.state)), human::date_time(token.expires_at, &context.zone));
-    [token.id, token.name, token.role.to_string(), token.kind, state, expires, token.terms.unwrap_or(bound), token.created_by]
+    let (state, expires) = (
+        context.output.paint(tone, &views::name(token.state)),
+        human::date_time(token.expires_at, &context.zone),
+    );
+    [
+        token.id,
+        token.name,
+        token.role.to_string(),
+        token.kind,
+        state,
+        expires,
+        token.terms.unwrap_or(bound),
+        token.created_by,
+    ]
 }

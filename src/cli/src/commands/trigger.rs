@@ -16,7 +16,8 @@ use swell_model::units::Millis;
 /// Subcommands of `swell trigger`
 #[derive(Debug, clap::Subcommand)]
 pub enum TriggerCommand {
-    /// Replaces all settings of a pipeline's trigger; without any, only a registered forge makes it build pushes
+    /// Replaces all settings of a pipeline's trigger; without any, only a registered forge makes it
+    /// build pushes
     Set {
         /// Name of the pipeline
         pipeline: String,
@@ -43,7 +44,9 @@ pub async fn run(context: &Context, command: TriggerCommand) -> Result<Exit> {
     let (client, path) = (context.client()?, ["v1", "pipelines", pipeline.as_str(), "trigger"]);
     let trigger = match &command {
         TriggerCommand::Set { poll, hook_secret, forks, .. } => {
-            client.post(&path, &json!({ "poll": poll, "hook_secret": hook_secret, "forks": forks })).await?
+            client
+                .post(&path, &json!({ "poll": poll, "hook_secret": hook_secret, "forks": forks }))
+                .await?
         }
         TriggerCommand::Show { .. } => client.get(&path, &[]).await?,
     };
@@ -55,12 +58,18 @@ pub async fn run(context: &Context, command: TriggerCommand) -> Result<Exit> {
 fn text(context: &Context, server: &str, pipeline: &str, trigger: TriggerView) -> String {
     let poll = match trigger.poll_ms {
         Some(poll) => poll,
-        None if trigger.builds_pushes => return format!("{pipeline} builds every push to its hosted repository\n"),
+        None if trigger.builds_pushes => {
+            return format!("{pipeline} builds every push to its hosted repository\n");
+        }
         None => {
-            return format!("{pipeline} builds no pushes; run `swell trigger set {pipeline} --poll 1m`, or `swell forge set`\n");
+            return format!(
+                "{pipeline} builds no pushes; run `swell trigger set {pipeline} --poll 1m`, or `swell forge set`\n"
+            );
         }
     };
-    let hook = trigger.hook_secret.map(|secret| format!("{server}/hooks/PROVIDER/{pipeline}, with the secret {secret}"));
+    let hook = trigger
+        .hook_secret
+        .map(|secret| format!("{server}/hooks/PROVIDER/{pipeline}, with the secret {secret}"));
     info([
         ("pipeline", pipeline.to_owned()),
         ("forge", trigger.forge.unwrap_or_default()),
@@ -68,7 +77,12 @@ fn text(context: &Context, server: &str, pipeline: &str, trigger: TriggerView) -
         ("polls every", human::setting(poll)),
         ("forks", if trigger.forks { "built" } else { "not built" }.to_owned()),
         ("default branch", short_ref(&trigger.default_ref.unwrap_or_default()).to_owned()),
-        ("last delivery", trigger.delivered_at.map_or_else(|| "none".to_owned(), |at| human::ago(at, context.now_ms()))),
+        (
+            "last delivery",
+            trigger
+                .delivered_at
+                .map_or_else(|| "none".to_owned(), |at| human::ago(at, context.now_ms())),
+        ),
         ("polling fails", trigger.poll_failure.unwrap_or_default()),
         ("statuses fail", trigger.status_failure.unwrap_or_default()),
     ])

@@ -1,5 +1,6 @@
-//! `swell upgrade`: replaces this program by that of a signed bundle, and keeps the former one beside it. Restarts nothing: servers and
-//! gateways must take turns, and only the operator knows whose turn it is.
+//! `swell upgrade`: replaces this program by that of a signed bundle, and keeps the former one
+//! beside it. Restarts nothing: servers and gateways must take turns, and only the operator knows
+//! whose turn it is.
 
 use std::{
     fs::{self, File, Permissions},
@@ -48,22 +49,29 @@ pub struct UpgradeArgs {
 pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
     let named = args.program.clone().map_or_else(std::env::current_exe, Ok)?;
     let mut program = named.canonicalize().map_err(|error| file_error("find", &named, &error))?;
-    // A program that does not start cannot go back by itself: `swell.previous upgrade --back` does it.
+    // A program that does not start cannot go back by itself: `swell.previous upgrade --back` does
+    // it.
     if program.extension().is_some_and(|extension| extension == "previous") {
         program.set_extension("");
     }
-    let [next, previous] = ["next", "previous"].map(|extension| program.with_added_extension(extension));
+    let [next, previous] =
+        ["next", "previous"].map(|extension| program.with_added_extension(extension));
     let failed = |error: io::Error| file_error("replace", &program, &error);
     let folder = File::open(program.with_file_name(".")).map_err(failed)?;
-    folder.try_lock().map_err(|_| Failure::new(Exit::Conflict, "upgrading", "another upgrade is under way"))?;
+    folder
+        .try_lock()
+        .map_err(|_| Failure::new(Exit::Conflict, "upgrading", "another upgrade is under way"))?;
     let from = version_of(&program).await.unwrap_or_else(|_| "unknown".to_owned());
     let (source, to) = if let Some(bundle) = &args.bundle {
         let signed = SignedFiles::verify(bundle, &args.public_key).map_err(untrusted)?;
         if signed.check(PROGRAM_IN_BUNDLE, &program).is_ok() {
-            context.output.result(&json!({ "from": from, "to": from }), || format!("swell {from} is installed already\n"))?;
+            context.output.result(&json!({ "from": from, "to": from }), || {
+                format!("swell {from} is installed already\n")
+            })?;
             return Ok(Exit::Done);
         }
-        let staged = stage(bundle, &signed, &next, (!args.allow_older).then_some(from.as_str())).await;
+        let staged =
+            stage(bundle, &signed, &next, (!args.allow_older).then_some(from.as_str())).await;
         let to = staged.inspect_err(|_| drop(fs::remove_file(&next)))?;
         // If it stays, linking says so.
         fs::remove_file(&previous).ok();
@@ -74,37 +82,55 @@ pub async fn run(context: &Context, args: UpgradeArgs) -> Result<Exit> {
         (&previous, version_of(&previous).await.map_err(|failure| failure.hint(hint))?)
     };
     fs::rename(source, &program).and_then(|()| folder.sync_all()).map_err(failed)?;
-    context
-        .output
-        .result(&json!({ "from": from, "to": to }), || format!("switched {} from {from} to {to}\n", program.display()))?;
+    context.output.result(&json!({ "from": from, "to": to }), || {
+        format!("switched {} from {from} to {to}\n", program.display())
+    })?;
     context.output.progress("run `systemctl try-restart 'swell-*'`, on one server or gateway at a time; instances keep running");
     Ok(Exit::Done)
 }
 
-/// Copies the bundle's program to `next` and returns its version. The copy is checked before it runs: others may write to the bundle.
-async fn stage(bundle: &Path, signed: &SignedFiles, next: &Path, version_min: Option<&str>) -> Result<String> {
-    let failed = |error: io::Error| file_error("write", next, &error).hint("run it as root, with room on that disk");
+/// Copies the bundle's program to `next` and returns its version. The copy is checked before it
+/// runs: others may write to the bundle.
+async fn stage(
+    bundle: &Path,
+    signed: &SignedFiles,
+    next: &Path,
+    version_min: Option<&str>,
+) -> Result<String> {
+    let failed = |error: io::Error| {
+        file_error("write", next, &error).hint("run it as root, with room on that disk")
+    };
     fs::remove_file(next).ok();
-    let mut copy = File::options().write(true).create_new(true).mode(0o600).open(next).map_err(failed)?;
+    let mut copy =
+        File::options().write(true).create_new(true).mode(0o600).open(next).map_err(failed)?;
     File::open(bundle.join(PROGRAM_IN_BUNDLE))
         .and_then(|file| io::copy(&mut io::Read::take(file, PROGRAM_BYTES_MAX), &mut copy))
         .map_err(failed)?;
     signed.check(PROGRAM_IN_BUNDLE, next).map_err(untrusted)?;
-    copy.set_permissions(Permissions::from_mode(0o755)).and_then(|()| copy.sync_all()).map_err(failed)?;
+    copy.set_permissions(Permissions::from_mode(0o755))
+        .and_then(|()| copy.sync_all())
+        .map_err(failed)?;
     drop(copy);
     let version = version_of(next).await?;
     // A version that cannot be read counts as the oldest.
-    let order = |version: &str| Version::parse(version).ok().map(|version| Version { build: BuildMetadata::EMPTY, ..version });
+    let order = |version: &str| {
+        Version::parse(version)
+            .ok()
+            .map(|version| Version { build: BuildMetadata::EMPTY, ..version })
+    };
     match version_min.filter(|present| order(&version) < order(present)) {
-        Some(present) => {
-            Err(Failure::usage(format!("{version} is older than {present}")).hint("add --allow-older if you mean it"))
-        }
+        Some(present) => Err(Failure::usage(format!("{version} is older than {present}"))
+            .hint("add --allow-older if you mean it")),
         None => Ok(version),
     }
 }
 
 async fn version_of(program: &Path) -> Result<String> {
-    let output = tokio::time::timeout(ANSWERS_WITHIN, Command::new(program).arg("--version").kill_on_drop(true).output()).await;
+    let output = tokio::time::timeout(
+        ANSWERS_WITHIN,
+        Command::new(program).arg("--version").kill_on_drop(true).output(),
+    )
+    .await;
     let why = match output.unwrap_or_else(|late| Err(late.into())) {
         Ok(output) => match String::from_utf8_lossy(&output.stdout).trim().strip_prefix("swell ") {
             Some(version) if output.status.success() => return Ok(version.to_owned()),
@@ -112,7 +138,11 @@ async fn version_of(program: &Path) -> Result<String> {
         },
         Err(error) => error.to_string(),
     };
-    let failure = Failure::new(Exit::Failed, "does_not_run", format!("{} does not run here: {why}", program.display()));
+    let failure = Failure::new(
+        Exit::Failed,
+        "does_not_run",
+        format!("{} does not run here: {why}", program.display()),
+    );
     Err(failure.hint("nothing was changed; use the bundle for this processor and system"))
 }
 

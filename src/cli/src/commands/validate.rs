@@ -53,13 +53,18 @@ pub(super) fn read(path: &Path) -> Result<String> {
         io::stdin().lock().take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     } else {
         let file = fs::File::open(path);
-        let read = file.and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-        read.map_err(|error| file_error("read", path, &error).hint("name another file, or create one with `swell init`"))?;
+        let read =
+            file.and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+        read.map_err(|error| {
+            file_error("read", path, &error)
+                .hint("name another file, or create one with `swell init`")
+        })?;
     }
     if bytes.len() > FILE_BYTES_MAX {
         return Err(Failure::usage(format!("`{}` exceeds {FILE_BYTES_MAX} bytes", path.display())));
     }
-    String::from_utf8(bytes).map_err(|_| Failure::usage(format!("`{}` is not UTF-8", path.display())))
+    String::from_utf8(bytes)
+        .map_err(|_| Failure::usage(format!("`{}` is not UTF-8", path.display())))
 }
 
 fn shown(context: &Context, found: &Diagnostic, name: &str, text: &str) -> String {

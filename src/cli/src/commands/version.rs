@@ -10,6 +10,8 @@ use crate::{
 /// Runs `swell version`.
 pub fn run(context: &Context) -> Result<Exit> {
     let version = env!("CARGO_PKG_VERSION");
-    context.output.result(&json!({ "name": "swell", "version": version }), || format!("swell {version}\n"))?;
+    context
+        .output
+        .result(&json!({ "name": "swell", "version": version }), || format!("swell {version}\n"))?;
     Ok(Exit::Done)
 }

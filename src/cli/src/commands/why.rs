@@ -34,7 +34,11 @@ pub async fn run(context: &Context, args: WhyArgs) -> Result<Exit> {
     let client = context.client()?;
     let value = client.get(&["v1", "why", &args.id], &[]).await?;
     let why: WhyView = views::read(&value)?;
-    let not_deployed = skipped_deploys::text(&client, why.build.as_ref().and_then(|build| build.release.as_deref())).await;
+    let not_deployed = skipped_deploys::text(
+        &client,
+        why.build.as_ref().and_then(|build| build.release.as_deref()),
+    )
+    .await;
     context.output.result(&value, || text(context, why, &not_deployed))?;
     Ok(Exit::Done)
 }
@@ -44,11 +48,18 @@ async fn of_pipeline(context: &Context, name: &str) -> Result<Exit> {
     // A mistyped name is an error, not a pipeline that runs nowhere.
     let pipeline: PipelineView = views::read(&client.get(&["v1", "pipelines", name], &[]).await?)?;
     let not_deployed = skipped_deploys::text(&client, pipeline.newest_release.as_deref()).await;
-    let (deployments, values): (Vec<_>, Vec<_>) = choose::deployments(&client, Some(name)).await?.into_iter().unzip();
+    let (deployments, values): (Vec<_>, Vec<_>) =
+        choose::deployments(&client, Some(name)).await?.into_iter().unzip();
     context.output.result(&json!({ "deployments": values }), || match deployments.as_slice() {
-        [] => format!("{name} is not deployed; `swell history {name}` lists its builds\n{not_deployed}"),
+        [] => format!(
+            "{name} is not deployed; `swell history {name}` lists its builds\n{not_deployed}"
+        ),
         deployments => {
-            deployments.iter().map(|deployment| health::explanation(deployment, context.now_ms())).collect::<Vec<_>>().join("\n")
+            deployments
+                .iter()
+                .map(|deployment| health::explanation(deployment, context.now_ms()))
+                .collect::<Vec<_>>()
+                .join("\n")
                 + &not_deployed
         }
     })?;
@@ -68,29 +79,49 @@ fn text(context: &Context, why: WhyView, not_deployed: &str) -> String {
     if let Some(FollowedResource::Rollout(rollout)) = &resource {
         out += &evidence(rollout, &mut once);
     }
-    if let Some(details) = resource.as_ref().and_then(|resource| other_details(resource, &mut once)) {
+    if let Some(details) = resource.as_ref().and_then(|resource| other_details(resource, &mut once))
+    {
         out += &format!("\n{details}");
     }
     if !why.events.is_empty() {
         out += "\n";
     }
     if why.events_truncated {
-        let kind = if matches!(resource, Some(FollowedResource::Build(_))) { "build" } else { "rollout" };
-        out += &format!("older events are left out; list them with `swell events --subject {kind}/{} --after 0.0`\n", why.id);
+        let kind =
+            if matches!(resource, Some(FollowedResource::Build(_))) { "build" } else { "rollout" };
+        out += &format!(
+            "older events are left out; list them with `swell events --subject {kind}/{} --after 0.0`\n",
+            why.id
+        );
     }
     let once = Once::after(&out);
     out + &timeline(context, why.events, once)
 }
 
-/// The verdicts, and the figures of both releases: those of the present bake, or else those of the last verdict on traffic.
+/// The verdicts, and the figures of both releases: those of the present bake, or else those of the
+/// last verdict on traffic.
 fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
-    let mut out = rollout.not_judged.iter().fold(String::new(), |out, sentence| out + sentence + "\n");
-    out += &other_failed_targets(rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()), once);
+    let mut out =
+        rollout.not_judged.iter().fold(String::new(), |out, sentence| out + sentence + "\n");
+    out += &other_failed_targets(
+        rollout.health.as_ref().map_or(&[], |health| health.failure.as_slice()),
+        once,
+    );
     let live = traffic::arms(rollout);
-    let last = rollout.verdicts.iter().rposition(|record| record.traffic.is_some()).filter(|_| live.is_none());
+    let last = rollout
+        .verdicts
+        .iter()
+        .rposition(|record| record.traffic.is_some())
+        .filter(|_| live.is_none());
     for (place, record) in rollout.verdicts.iter().enumerate() {
         out += &format!("{}\n", verdict(record, once));
-        out.extend(record.traffic.iter().filter(|_| Some(place) == last).map(|it| traffic::comparison([&it.new, &it.old])));
+        out.extend(
+            record
+                .traffic
+                .iter()
+                .filter(|_| Some(place) == last)
+                .map(|it| traffic::comparison([&it.new, &it.old])),
+        );
     }
     if let Some((position, arms)) = traffic::position(rollout).zip(live) {
         out += &format!("now {position}\n{}", traffic::comparison(arms));
@@ -98,20 +129,24 @@ fn evidence(rollout: &RolloutView, once: &mut Once) -> String {
     out
 }
 
-/// The events, without the causes that were given before. Of equal events in a row only the first is shown.
+/// The events, without the causes that were given before. Of equal events in a row only the first
+/// is shown.
 fn timeline(context: &Context, mut events: Vec<EventView>, mut once: Once) -> String {
     for event in &mut events {
         let data = |key: DataKey| event.data.get(key.as_str());
         event.why = match (data(DataKey::Wave), data(DataKey::Gate), data(DataKey::Verdict)) {
             // The verdicts above have the evidence.
-            (Some(wave), Some(gate), Some(verdict)) => Some(format!("wave {wave} {gate}: {verdict}")),
+            (Some(wave), Some(gate), Some(verdict)) => {
+                Some(format!("wave {wave} {gate}: {verdict}"))
+            }
             (_, Some(_), _) | (_, _, Some(_)) => None,
             _ if event.kind == EventKind::RolloutTrafficShifted.to_string() => event.why.clone(),
             _ => event.why.as_ref().and_then(|why| once.new_clauses(why)),
         };
     }
-    let runs =
-        events.chunk_by(|one, next| (&one.kind, &one.to, &one.why, &one.by) == (&next.kind, &next.to, &next.why, &next.by));
+    let runs = events.chunk_by(|one, next| {
+        (&one.kind, &one.to, &one.why, &one.by) == (&next.kind, &next.to, &next.why, &next.by)
+    });
     let line = |run: &[EventView]| match (events::line(context, &run[0]), run.len()) {
         (line, 1) => line,
         (line, count) => format!("{}, {count} times\n", line.trim_end()),

@@ -15,7 +15,8 @@ impl Place {
         fs::create_dir_all(dir.path().join("repo/.git")).unwrap();
         fs::create_dir_all(dir.path().join("repo/src")).unwrap();
         fs::create_dir_all(dir.path().join("home/swell")).unwrap();
-        let vars = BTreeMap::from([("XDG_CONFIG_HOME", dir.path().join("home").display().to_string())]);
+        let vars =
+            BTreeMap::from([("XDG_CONFIG_HOME", dir.path().join("home").display().to_string())]);
         Self { dir, vars }
     }
 
@@ -27,7 +28,10 @@ impl Place {
         let var = |name: &str| self.vars.get(name).cloned();
         let folder = self.dir.path().join("repo/src");
         let system_file = self.dir.path().join("system.toml");
-        Settings::from_sources(globals, &Sources { var: &var, folder: &folder, system_file: &system_file })
+        Settings::from_sources(
+            globals,
+            &Sources { var: &var, folder: &folder, system_file: &system_file },
+        )
     }
 
     fn addr(&self, globals: &Globals) -> (String, Origin) {
@@ -66,7 +70,10 @@ fn unknown_key_is_refused_with_suggestion() {
     let place = Place::new();
     place.write("home/swell/config.toml", "adr = 'http://x:1'");
     let failure = place.load(&Globals::default()).unwrap_err();
-    assert!(failure.to_string().contains("unknown key `adr`") && failure.to_string().contains("`addr`"), "{failure}");
+    assert!(
+        failure.to_string().contains("unknown key `adr`") && failure.to_string().contains("`addr`"),
+        "{failure}"
+    );
     assert_eq!(failure.exit(), crate::Exit::Usage);
 }
 
@@ -74,10 +81,12 @@ fn unknown_key_is_refused_with_suggestion() {
 fn missing_named_file_is_refused_with_suggestion() {
     let place = Place::new();
     place.write("work.toml", "");
-    let globals = Globals { config_file: Some(place.dir.path().join("wrok.toml")), ..Globals::default() };
+    let globals =
+        Globals { config_file: Some(place.dir.path().join("wrok.toml")), ..Globals::default() };
     let said = place.load(&globals).unwrap_err().to_string();
     assert!(said.contains("does not exist") && said.contains("work.toml"), "{said}");
-    let globals = Globals { config_file: Some(place.dir.path().join("work.toml")), ..Globals::default() };
+    let globals =
+        Globals { config_file: Some(place.dir.path().join("work.toml")), ..Globals::default() };
     place.load(&globals).unwrap();
 }
 
@@ -93,9 +102,14 @@ fn wrong_value_is_refused_with_its_origin() {
     let mut place = Place::new();
     place.vars.insert("SWELL_ADDR", "localhost:7400".to_owned());
     let said = place.load(&Globals::default()).unwrap_err().to_string();
-    assert!(said.contains("variable SWELL_ADDR") && said.contains("http://127.0.0.1:7400"), "{said}");
+    assert!(
+        said.contains("variable SWELL_ADDR") && said.contains("http://127.0.0.1:7400"),
+        "{said}"
+    );
     place.vars.insert("SWELL_ADDR", "https://x:7400,y:7400".to_owned());
-    assert!(place.load(&Globals::default()).unwrap_err().to_string().contains("several with commas"));
+    assert!(
+        place.load(&Globals::default()).unwrap_err().to_string().contains("several with commas")
+    );
 }
 
 #[test]

@@ -20,7 +20,9 @@ pub fn failure_details(resource: &FollowedResource) -> Option<String> {
     let text = other_details(resource, &mut Once::default())?;
     Some(match resource {
         FollowedResource::Build(_) => text,
-        FollowedResource::Rollout(rollout) => text + &format!("  details: swell why {}\n", rollout.id),
+        FollowedResource::Rollout(rollout) => {
+            text + &format!("  details: swell why {}\n", rollout.id)
+        }
     })
 }
 
@@ -36,7 +38,9 @@ pub fn other_details(resource: &FollowedResource, once: &mut Once) -> Option<Str
 fn of_build(build: &BuildView, once: &mut Once) -> String {
     // A lost attempt does not explain a build that was queued again.
     let last = build.attempts.last().filter(|_| build.state.is_failure());
-    let Some(failure) = last.and_then(|attempt| attempt.failure.as_ref()) else { return String::new() };
+    let Some(failure) = last.and_then(|attempt| attempt.failure.as_ref()) else {
+        return String::new();
+    };
     let phase = failure.phase.as_ref().map(|phase| format!(" in {phase}")).unwrap_or_default();
     let mut text = format!("{} failed{phase}{}\n", build.id, once.cause(&failure.reason));
     text += &output(&failure.output);
@@ -48,15 +52,26 @@ fn of_rollout(rollout: &RolloutView, once: &mut Once) -> String {
     let mut text = String::new();
     for record in rollout.verdicts.iter().filter(|record| record.verdict == Verdict::Fail) {
         if let Some(evidence) = once.say(&record.evidence) {
-            text += &format!("{} wave {} failed its {} gate: {evidence}\n", rollout.id, record.wave, views::name(record.gate));
+            text += &format!(
+                "{} wave {} failed its {} gate: {evidence}\n",
+                rollout.id,
+                record.wave,
+                views::name(record.gate)
+            );
         }
     }
     use RolloutState::{Canceled, Failed, Preempted, RolledBack};
     let stopped = matches!(rollout.state, RolledBack | Failed | Canceled | Preempted);
-    if let Some(why) = rollout.why.as_ref().filter(|_| stopped && text.is_empty()).and_then(|why| once.say(why)) {
+    if let Some(why) =
+        rollout.why.as_ref().filter(|_| stopped && text.is_empty()).and_then(|why| once.say(why))
+    {
         text += &format!("{} {}: {why}\n", rollout.id, rollout.state);
     }
-    for task in rollout.tasks.iter().filter(|task| matches!(task.state, TaskState::Failed | TaskState::Unknown)) {
+    for task in rollout
+        .tasks
+        .iter()
+        .filter(|task| matches!(task.state, TaskState::Failed | TaskState::Unknown))
+    {
         text += &output(&task.last_output);
         text += &format!("  full output: swell task logs {}\n", task.id);
     }
@@ -71,13 +86,21 @@ pub fn failed_targets(failures: &[FailedTargetView]) -> String {
 /// The same without the reasons and hints that a report has given already.
 pub fn other_failed_targets(failures: &[FailedTargetView], once: &mut Once) -> String {
     let mut text = String::new();
-    for (place, FailedTargetView { target, reverting, failure, .. }) in failures.iter().enumerate().take(TARGETS_SHOWN_MAX) {
-        let service = failure.service.as_ref().map(|service| format!(" ({service})")).unwrap_or_default();
+    for (place, FailedTargetView { target, reverting, failure, .. }) in
+        failures.iter().enumerate().take(TARGETS_SHOWN_MAX)
+    {
+        let service =
+            failure.service.as_ref().map(|service| format!(" ({service})")).unwrap_or_default();
         let when = if *reverting { " while being reverted" } else { "" };
-        text += &format!("{target}{service} failed{when}{}\n", human::printable(&once.cause(&failure.reason)));
+        text += &format!(
+            "{target}{service} failed{when}{}\n",
+            human::printable(&once.cause(&failure.reason))
+        );
         text += &failure.exit.as_ref().map(|exit| format!("  ended: {exit}\n")).unwrap_or_default();
         let probe = failure.probe.as_ref().and_then(|probe| once.say(probe));
-        text += &probe.map(|probe| format!("  last probe: {}\n", human::one_line(probe, 200))).unwrap_or_default();
+        text += &probe
+            .map(|probe| format!("  last probe: {}\n", human::one_line(probe, 200)))
+            .unwrap_or_default();
         text += &match failures[..place]
             .iter()
             .find(|earlier| !failure.output.is_empty() && earlier.failure.output == failure.output)
@@ -103,7 +126,11 @@ fn output(text: &str) -> String {
     let text = human::printable(text);
     let lines = folded(&text.trim_end().lines().collect::<Vec<_>>());
     let skipped = lines.len().saturating_sub(LINES_SHOWN_MAX);
-    let mut shown = if skipped > 0 { format!("  | ({} omitted)\n", human::count(skipped as u64, "line")) } else { String::new() };
+    let mut shown = if skipped > 0 {
+        format!("  | ({} omitted)\n", human::count(skipped as u64, "line"))
+    } else {
+        String::new()
+    };
     for line in &lines[skipped..] {
         shown += &format!("  | {line}\n");
     }

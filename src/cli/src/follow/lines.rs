@@ -12,13 +12,16 @@ use swell_model::rollout::{RolloutState, Verdict};
 pub fn changes(old: Option<&FollowedResource>, new: &FollowedResource) -> Vec<String> {
     match (old, new) {
         (Some(FollowedResource::Build(old)), FollowedResource::Build(new)) => build(Some(old), new),
-        (Some(FollowedResource::Rollout(old)), FollowedResource::Rollout(new)) => rollout(Some(old), new),
+        (Some(FollowedResource::Rollout(old)), FollowedResource::Rollout(new)) => {
+            rollout(Some(old), new)
+        }
         (_, FollowedResource::Build(new)) => build(None, new),
         (_, FollowedResource::Rollout(new)) => rollout(None, new),
     }
 }
 
-/// What it waits for, repeated while nothing changes, so that a quiet log does not look like a hung one.
+/// What it waits for, repeated while nothing changes, so that a quiet log does not look like a hung
+/// one.
 pub fn heartbeat(resource: &FollowedResource, now_ms: u64) -> String {
     let passed = human::duration(now_ms.saturating_sub(resource.created_at()));
     match resource.waiting() {
@@ -38,14 +41,26 @@ fn state(id: &str, old: Option<&str>, new: &str) -> Option<String> {
 fn build(old: Option<&BuildView>, new: &BuildView) -> Vec<String> {
     let mut lines = Vec::new();
     if old.is_none() {
-        lines.push(format!("{}: building {} {} ({})", new.id, new.pipeline, human::short(&new.commit), short_ref(&new.git_ref)));
+        lines.push(format!(
+            "{}: building {} {} ({})",
+            new.id,
+            new.pipeline,
+            human::short(&new.commit),
+            short_ref(&new.git_ref)
+        ));
     }
     for attempt in &new.attempts {
-        let before = old.and_then(|old| old.attempts.iter().find(|before| before.number == attempt.number));
+        let before =
+            old.and_then(|old| old.attempts.iter().find(|before| before.number == attempt.number));
         lines.extend(attempt_changes(&new.id, before, attempt));
     }
-    if let Some(earlier) = new.unchanged_since.as_ref().filter(|_| old.is_none_or(|old| old.unchanged_since.is_none())) {
-        lines.push(format!("{} has the same inputs as {earlier}, and takes its artifact; `--again` builds", new.id));
+    if let Some(earlier) =
+        new.unchanged_since.as_ref().filter(|_| old.is_none_or(|old| old.unchanged_since.is_none()))
+    {
+        lines.push(format!(
+            "{} has the same inputs as {earlier}, and takes its artifact; `--again` builds",
+            new.id
+        ));
     }
     lines.extend(state(&new.id, old.map(|old| old.state.name()), new.state.name()));
     lines
@@ -56,18 +71,25 @@ fn attempt_changes(id: &str, old: Option<&AttemptView>, new: &AttemptView) -> Ve
     if old.is_none() {
         lines.push(format!("{id} attempt {} on runner {}", new.number, new.runner));
     }
-    if let Some(why) = new.unisolated.as_ref().filter(|_| old.is_none_or(|old| old.unisolated.is_none())) {
+    if let Some(why) =
+        new.unisolated.as_ref().filter(|_| old.is_none_or(|old| old.unisolated.is_none()))
+    {
         lines.push(format!("{id} is NOT ISOLATED: {why}"));
     }
     for phase in &new.phases {
-        let before = old.and_then(|old| old.phases.iter().find(|before| before.phase == phase.phase));
+        let before =
+            old.and_then(|old| old.phases.iter().find(|before| before.phase == phase.phase));
         let ended_before = before.is_some_and(|before| before.ended_at.is_some());
         match phase.ended_at {
             Some(_) if ended_before => {}
             Some(_) if phase.skipped => lines.push(format!("{id} {}: skipped", phase.phase)),
             Some(ended_at) => {
                 let took = human::duration(ended_at.saturating_sub(phase.started_at));
-                let exit = phase.exit_code.filter(|code| *code != 0).map(|code| format!(", exit {code}")).unwrap_or_default();
+                let exit = phase
+                    .exit_code
+                    .filter(|code| *code != 0)
+                    .map(|code| format!(", exit {code}"))
+                    .unwrap_or_default();
                 lines.push(format!("{id} {}: {took}{exit}", phase.phase));
             }
             None if before.is_none() => lines.push(format!("{id} {} …", phase.phase)),
@@ -99,26 +121,41 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
             .map(|stable| format!(" from {stable}"))
             .unwrap_or_default();
         let targets = human::count(new.total.into(), "target");
-        lines.push(format!("{id}: {} to {}{from}, {targets} in {waves}{least}", new.release, new.environment));
+        lines.push(format!(
+            "{id}: {} to {}{from}, {targets} in {waves}{least}",
+            new.release, new.environment
+        ));
     }
-    // Every rollout begins as `blocked`, if only until it has its plan, so that word would alarm for nothing.
+    // Every rollout begins as `blocked`, if only until it has its plan, so that word would alarm
+    // for nothing.
     if !is_blocked(new) {
-        lines.extend(state(id, old.filter(|old| !is_blocked(old)).map(|old| old.state.name()), new.state.name()));
+        lines.extend(state(
+            id,
+            old.filter(|old| !is_blocked(old)).map(|old| old.state.name()),
+            new.state.name(),
+        ));
     } else if old.is_none_or(|old| old.waits_for != new.waits_for) {
         let reason = new.waits_for.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         lines.push(format!("{id} has not started{reason}"));
     }
     if old.map(|old| old.paused.is_some()) != Some(new.paused.is_some()) {
         match &new.paused {
-            Some(pause) => lines.push(format!("{id} paused {}", human::attribution(&pause.by, pause.why.as_deref()))),
+            Some(pause) => lines.push(format!(
+                "{id} paused {}",
+                human::attribution(&pause.by, pause.why.as_deref())
+            )),
             None if old.is_some() => lines.push(format!("{id} resumed")),
             None => {}
         }
     }
-    let replaced = new.replaced_secrets.iter().filter(|sentence| old.is_none_or(|old| !old.replaced_secrets.contains(sentence)));
+    let replaced = new
+        .replaced_secrets
+        .iter()
+        .filter(|sentence| old.is_none_or(|old| !old.replaced_secrets.contains(sentence)));
     lines.extend(replaced.map(|sentence| format!("{id} {sentence}")));
     for wave in &new.waves {
-        let before = old.and_then(|old| old.waves.iter().find(|before| before.number == wave.number));
+        let before =
+            old.and_then(|old| old.waves.iter().find(|before| before.number == wave.number));
         let untouched = wave.counts.waiting == wave.targets.count && before.is_none();
         if !untouched && before.map(|before| &before.counts) != Some(&wave.counts) {
             let of = format!("wave {}/{}", wave.number, new.waves.len());
@@ -131,8 +168,9 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
     }
     let (before, now) = (old.and_then(traffic::position), traffic::position(new));
     // Every split begins without traffic, which is no news.
-    let has_just_begun =
-        before.is_none() && traffic::split(new).is_some_and(|split| traffic::is_on_trial(split) && split.share == 0.0);
+    let has_just_begun = before.is_none()
+        && traffic::split(new)
+            .is_some_and(|split| traffic::is_on_trial(split) && split.share == 0.0);
     if before != now && !has_just_begun {
         lines.extend(now.map(|position| format!("{id} {position}")));
     }
@@ -142,14 +180,24 @@ fn rollout(old: Option<&RolloutView>, new: &RolloutView) -> Vec<String> {
     lines
 }
 
-/// `wave 1 bake: pass: …`. The evidence of a verdict that stopped the rollout is left out if it was said before.
+/// `wave 1 bake: pass: …`. The evidence of a verdict that stopped the rollout is left out if it was
+/// said before.
 pub fn verdict(record: &VerdictView, once: &mut Once) -> String {
-    let share = record.traffic.as_ref().map(|traffic| format!(" at {} of the traffic", traffic::share(traffic.share)));
+    let share = record
+        .traffic
+        .as_ref()
+        .map(|traffic| format!(" at {} of the traffic", traffic::share(traffic.share)));
     let evidence = match record.verdict {
         Verdict::Pass | Verdict::Overridden => format!(": {}", record.evidence),
         _ => once.cause(&record.evidence),
     };
-    format!("wave {} {}{}: {}{evidence}", record.wave, views::name(record.gate), share.unwrap_or_default(), record.verdict.name())
+    format!(
+        "wave {} {}{}: {}{evidence}",
+        record.wave,
+        views::name(record.gate),
+        share.unwrap_or_default(),
+        record.verdict.name()
+    )
 }
 
 fn is_blocked(rollout: &RolloutView) -> bool {
@@ -166,6 +214,10 @@ pub fn counts(counts: &Counts, of: u64) -> String {
         (counts.restored, "restored"),
         (counts.left_out, "left out"),
     ];
-    parts.extend(rest.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")));
+    parts.extend(
+        rest.into_iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, what)| format!("{count} {what}")),
+    );
     parts.join(", ")
 }

@@ -1,5 +1,6 @@
-//! The loop that follows one resource: reads it when there are events of it, and seldom without, through lost connections and server
-//! restarts, until it ends, the time-out passes, or the user presses Ctrl-C. Knows nothing of what is drawn.
+//! The loop that follows one resource: reads it when there are events of it, and seldom without,
+//! through lost connections and server restarts, until it ends, the time-out passes, or the user
+//! presses Ctrl-C. Knows nothing of what is drawn.
 
 use std::time::Duration;
 
@@ -31,8 +32,8 @@ pub struct Followed {
     pub exit: Exit,
 }
 
-/// Follows a resource from the state `first` and shows its progress. With `as_lines` and `--json`, each change is an object on
-/// standard output (`--watch --json`).
+/// Follows a resource from the state `first` and shows its progress. With `as_lines` and `--json`,
+/// each change is an object on standard output (`--watch --json`).
 pub async fn follow(
     context: &Context,
     client: &Client,
@@ -52,7 +53,9 @@ pub async fn follow(
     let (mut asked_at, mut ask_at) = (Instant::now(), Instant::now() + context.pace.retry_every);
     let exit = loop {
         if away_since.is_none() {
-            screen.show(&resource, &value).map_err(|failure| give_up(&mut screen, &resource, failure))?;
+            screen
+                .show(&resource, &value)
+                .map_err(|failure| give_up(&mut screen, &resource, failure))?;
         }
         if let Some(exit) = resource.exit() {
             break exit;
@@ -80,13 +83,15 @@ pub async fn follow(
         };
         asked_at = Instant::now();
         let is_served = has_stream && seen.is_ok();
-        ask_at = asked_at + if is_served { context.pace.poll_every } else { context.pace.retry_every };
+        ask_at =
+            asked_at + if is_served { context.pace.poll_every } else { context.pace.retry_every };
         match seen {
             Ok(seen) => {
                 if away_since.take().is_some() {
                     screen.note("reconnected to the server");
                 }
-                resource = FollowedResource::read(kind, &seen).map_err(|failure| give_up(&mut screen, &resource, failure))?;
+                resource = FollowedResource::read(kind, &seen)
+                    .map_err(|failure| give_up(&mut screen, &resource, failure))?;
                 value = seen;
                 if resource.is_baking() {
                     ask_at = asked_at + context.pace.retry_every;
@@ -94,7 +99,10 @@ pub async fn follow(
             }
             Err(failure) if failure.is_transient() => {
                 let since = *away_since.get_or_insert_with(|| {
-                    screen.note(&format!("lost the server ({}); {id} continues, reconnecting", first_line(&failure.to_string())));
+                    screen.note(&format!(
+                        "lost the server ({}); {id} continues, reconnecting",
+                        first_line(&failure.to_string())
+                    ));
                     Instant::now()
                 });
                 if since.elapsed() > context.pace.away_max {
@@ -115,7 +123,8 @@ pub async fn follow(
     Ok(Followed { resource, value, exit })
 }
 
-/// Ends the display, and adds to the hint of `failure` how to follow the resource again, if that goes on.
+/// Ends the display, and adds to the hint of `failure` how to follow the resource again, if that
+/// goes on.
 fn give_up(screen: &mut Screen<'_>, resource: &FollowedResource, failure: Failure) -> Failure {
     screen.finish();
     if resource.ended() || failure.code() == "not_found" {
@@ -126,7 +135,12 @@ fn give_up(screen: &mut Screen<'_>, resource: &FollowedResource, failure: Failur
 }
 
 /// Waits for Ctrl-C or the time-out, and says how to follow the resource again.
-async fn stopped_waiting(context: &Context, screen: &Screen<'_>, resource: &FollowedResource, deadline: Instant) -> Exit {
+async fn stopped_waiting(
+    context: &Context,
+    screen: &Screen<'_>,
+    resource: &FollowedResource,
+    deadline: Instant,
+) -> Exit {
     let why = tokio::select! {
         () = tokio::time::sleep_until(deadline) => "stopped waiting: the time-out passed",
         () = context.interrupt.pressed() => "stopped waiting",
@@ -142,7 +156,8 @@ fn first_line(text: &str) -> &str {
     text.lines().next().unwrap_or_default()
 }
 
-/// Where progress is shown: a tree on a terminal, else lines; with `--watch --json`, objects on standard output.
+/// Where progress is shown: a tree on a terminal, else lines; with `--watch --json`, objects on
+/// standard output.
 struct Screen<'a> {
     context: &'a Context,
     tree: Option<Tree>,
@@ -159,7 +174,15 @@ impl<'a> Screen<'a> {
     fn new(context: &'a Context, as_lines: bool) -> Self {
         let tree = (context.output.live && !as_lines).then(Tree::new);
         let heartbeat_at = Instant::now() + context.pace.heartbeat_every;
-        Self { context, tree, as_lines, shown: None, shown_answer: Value::Null, heartbeat_at, figures_at: Instant::now() }
+        Self {
+            context,
+            tree,
+            as_lines,
+            shown: None,
+            shown_answer: Value::Null,
+            heartbeat_at,
+            figures_at: Instant::now(),
+        }
     }
 
     fn show(&mut self, resource: &FollowedResource, value: &Value) -> Result<()> {
@@ -177,7 +200,8 @@ impl<'a> Screen<'a> {
         }
         let mut lines = lines::changes(self.shown.as_ref(), resource);
         if let FollowedResource::Rollout(rollout) = resource
-            && let Some(figures) = traffic::figures(rollout).filter(|_| Instant::now() >= self.figures_at)
+            && let Some(figures) =
+                traffic::figures(rollout).filter(|_| Instant::now() >= self.figures_at)
         {
             self.figures_at = Instant::now() + self.context.pace.heartbeat_every;
             lines.push(format!("{} {figures}", rollout.id));

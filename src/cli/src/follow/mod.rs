@@ -1,6 +1,7 @@
 //! Follows a build or rollout to its end. Table of contents.
 //!
-//! The server computes what is shown; this module polls it, draws it, and turns its end into an exit code.
+//! The server computes what is shown; this module polls it, draws it, and turns its end into an
+//! exit code.
 
 mod failure_details;
 mod lines;

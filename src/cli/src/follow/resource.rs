@@ -1,5 +1,5 @@
-//! The resources that can be followed: a build or a rollout, its state, and the exit code of its end. Knows nothing of how it is
-//! drawn.
+//! The resources that can be followed: a build or a rollout, its state, and the exit code of its
+//! end. Knows nothing of how it is drawn.
 
 use serde_json::Value;
 
@@ -125,7 +125,9 @@ impl FollowedResource {
     pub fn waiting(&self) -> Option<String> {
         let reason = self.waits_for()?;
         Some(match self {
-            Self::Rollout(rollout) if self.awaits_approval() => format!("{reason}; approve with `swell approve {}`", rollout.id),
+            Self::Rollout(rollout) if self.awaits_approval() => {
+                format!("{reason}; approve with `swell approve {}`", rollout.id)
+            }
             Self::Rollout(rollout) if rollout.state == RolloutState::Blocked => {
                 format!("{reason}; cancel with `swell abort {}`", rollout.id)
             }
@@ -174,12 +176,16 @@ impl FollowedResource {
         }
     }
 
-    /// The sentence as a command's result, with a second line if a deploy was not judged in full, or a rollback has moved the traffic ahead
-    /// of its targets.
+    /// The sentence as a command's result, with a second line if a deploy was not judged in full,
+    /// or a rollback has moved the traffic ahead of its targets.
     pub fn result(&self) -> String {
         let note = match self {
-            Self::Rollout(rollout) if rollout.state == RolloutState::Deployed => rollout.not_judged.clone(),
-            Self::Rollout(rollout) if rollout.traffic_returned && !rollout.ended => traffic::position(rollout),
+            Self::Rollout(rollout) if rollout.state == RolloutState::Deployed => {
+                rollout.not_judged.clone()
+            }
+            Self::Rollout(rollout) if rollout.traffic_returned && !rollout.ended => {
+                traffic::position(rollout)
+            }
             _ => None,
         };
         [self.sentence()].into_iter().chain(note).map(|line| line + "\n").collect()
@@ -198,12 +204,20 @@ impl FollowedResource {
 }
 
 fn build_sentence(build: &BuildView) -> String {
-    let what = format!("{}: {} {} ({})", build.id, build.pipeline, human::short(&build.commit), short_ref(&build.git_ref));
+    let what = format!(
+        "{}: {} {} ({})",
+        build.id,
+        build.pipeline,
+        human::short(&build.commit),
+        short_ref(&build.git_ref)
+    );
     if build.cancel_requested && !build.ended {
         return format!("{what} is being canceled");
     }
-    let release = build.release.as_ref().map(|release| format!(", release {release}")).unwrap_or_default();
-    let verified = build.verification.as_ref().map(|found| format!(": {found}")).unwrap_or_default();
+    let release =
+        build.release.as_ref().map(|release| format!(", release {release}")).unwrap_or_default();
+    let verified =
+        build.verification.as_ref().map(|found| format!(": {found}")).unwrap_or_default();
     format!("{what} {}{release}{verified}{}", build.state, took(build.created_at, build.ended_at))
 }
 
@@ -215,14 +229,18 @@ fn rollout_sentence(rollout: &RolloutView) -> String {
         RolloutState::RolledBack => rolled_back_sentence(rollout),
         RolloutState::Failed => {
             let direction = if rollout.purpose == Purpose::Rollback { "to" } else { "from" };
-            format!("not every target of {environment} could be returned {direction} {release}; run `swell why {id}`")
+            format!(
+                "not every target of {environment} could be returned {direction} {release}; run `swell why {id}`"
+            )
         }
         RolloutState::Preempted => {
             let by = rollout.preempted_by.as_deref().unwrap_or("another rollout");
             format!("{by} replaced the rollout of {release} in {environment}")
         }
         RolloutState::Canceled => format!("{release} was not deployed to {environment}"),
-        _ if rollout.total == 0 => return format!("{id}: {release} to {environment}: {}", rollout.state),
+        _ if rollout.total == 0 => {
+            return format!("{id}: {release} to {environment}: {}", rollout.state);
+        }
         _ => return format!("{id}: {release} to {environment}, {targets}: {}", rollout.state),
     };
     format!("{id}: {}: {end}{}", rollout.state, took(rollout.created_at, rollout.ended_at))
@@ -230,7 +248,8 @@ fn rollout_sentence(rollout: &RolloutView) -> String {
 
 fn rolled_back_sentence(rollout: &RolloutView) -> String {
     let RolloutView { release, environment, counts, .. } = rollout;
-    let is_untouched = counts.waiting == u64::from(rollout.total) && counts.reverting + counts.restored == 0;
+    let is_untouched =
+        counts.waiting == u64::from(rollout.total) && counts.reverting + counts.restored == 0;
     let end = match &rollout.stable {
         stable if is_untouched && stable.as_ref() != Some(release) => {
             format!("{release} was not deployed to {environment}: no target was changed")
@@ -238,25 +257,36 @@ fn rolled_back_sentence(rollout: &RolloutView) -> String {
         Some(stable) => format!("{environment} is back on {stable}"),
         None => format!("{environment} had no release to go back to, so {release} was stopped"),
     };
-    if rollout.quarantined == Some(true) { format!("{end}; {release} is quarantined there") } else { end }
+    if rollout.quarantined == Some(true) {
+        format!("{end}; {release} is quarantined there")
+    } else {
+        end
+    }
 }
 
-/// The numbers of all targets, of those that the release has reached, and of those that are healthy on it: now, or at the rollout's
-/// end where another release has followed.
+/// The numbers of all targets, of those that the release has reached, and of those that are healthy
+/// on it: now, or at the rollout's end where another release has followed.
 fn coverage(rollout: &RolloutView) -> (u64, u64, u64) {
     let RolloutView { release, counts, .. } = rollout;
     match &rollout.health {
         Some(now) => {
             let version = now.versions.iter().find(|version| version.release == *release);
-            version.map_or((now.total, 0, 0), |version| (now.total, version.targets, version.healthy))
+            version
+                .map_or((now.total, 0, 0), |version| (now.total, version.targets, version.healthy))
         }
-        None => (rollout.total.into(), u64::from(rollout.total).saturating_sub(counts.waiting), counts.healthy),
+        None => (
+            rollout.total.into(),
+            u64::from(rollout.total).saturating_sub(counts.waiting),
+            counts.healthy,
+        ),
     }
 }
 
-/// Whether a person ended the last gate before the targets were healthy, and they have not all become so since.
+/// Whether a person ended the last gate before the targets were healthy, and they have not all
+/// become so since.
 fn is_forced_and_unhealthy(rollout: &RolloutView) -> bool {
-    let is_overridden = rollout.verdicts.last().is_some_and(|record| record.verdict == Verdict::Overridden);
+    let is_overridden =
+        rollout.verdicts.last().is_some_and(|record| record.verdict == Verdict::Overridden);
     let (_, reached, healthy) = coverage(rollout);
     is_overridden && rollout.counts.changing + rollout.counts.failed > 0 && healthy < reached
 }
@@ -265,19 +295,30 @@ fn deployed_sentence(rollout: &RolloutView) -> String {
     let RolloutView { release, environment, .. } = rollout;
     let (total, reached, healthy) = coverage(rollout);
     let targets = human::count(reached, "target");
-    let missed = if reached < total { format!("; {} not reached", total - reached) } else { String::new() };
+    let missed =
+        if reached < total { format!("; {} not reached", total - reached) } else { String::new() };
     if healthy < total {
         let verb = if reached == 1 { "is" } else { "are" };
-        return format!("{environment} is on {release}: {healthy} of {targets} {verb} healthy{missed}");
+        return format!(
+            "{environment} is on {release}: {healthy} of {targets} {verb} healthy{missed}"
+        );
     }
-    format!("{environment} runs {release} on {targets}{}", if rollout.health.is_some() { ", all healthy" } else { "" })
+    format!(
+        "{environment} runs {release} on {targets}{}",
+        if rollout.health.is_some() { ", all healthy" } else { "" }
+    )
 }
 
 fn took(from_ms: u64, to_ms: Option<u64>) -> String {
-    to_ms.map(|to_ms| format!(" (after {})", human::duration(to_ms.saturating_sub(from_ms)))).unwrap_or_default()
+    to_ms
+        .map(|to_ms| format!(" (after {})", human::duration(to_ms.saturating_sub(from_ms))))
+        .unwrap_or_default()
 }
 
 /// A ref by its short name: a branch or tag without `refs/heads/` or `refs/tags/`.
 pub fn short_ref(git_ref: &str) -> &str {
-    git_ref.strip_prefix("refs/heads/").or_else(|| git_ref.strip_prefix("refs/tags/")).unwrap_or(git_ref)
+    git_ref
+        .strip_prefix("refs/heads/")
+        .or_else(|| git_ref.strip_prefix("refs/tags/"))
+        .unwrap_or(git_ref)
 }

@@ -1,4 +1,5 @@
-//! Progress on a terminal: a tree redrawn in place, with a bar for each wave or a line for each phase.
+//! Progress on a terminal: a tree redrawn in place, with a bar for each wave or a line for each
+//! phase.
 
 use std::time::Duration;
 
@@ -29,7 +30,9 @@ pub struct Tree {
 }
 
 fn style(template: &str) -> ProgressStyle {
-    ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("━╸ ")
+    ProgressStyle::with_template(template)
+        .unwrap_or_else(|_| ProgressStyle::default_bar())
+        .progress_chars("━╸ ")
 }
 
 impl Tree {
@@ -54,18 +57,23 @@ impl Tree {
         match resource {
             FollowedResource::Build(build) => {
                 let commit = human::short(&build.commit);
-                self.head.set_message(format!("{} {} {commit}  {state}  {passed}", build.id, build.pipeline));
+                self.head.set_message(format!(
+                    "{} {} {commit}  {state}  {passed}",
+                    build.id, build.pipeline
+                ));
                 self.phases(output, build, now_ms);
             }
             FollowedResource::Rollout(rollout) => {
                 let way = format!("{} to {}", rollout.release, rollout.environment);
                 let head = [format!("{} {way}  {state}  {passed}", rollout.id)];
-                self.head.set_message([&head[..], &rollout.replaced_secrets[..]].concat().join("\n  "));
+                self.head
+                    .set_message([&head[..], &rollout.replaced_secrets[..]].concat().join("\n  "));
                 self.waves(output, rollout);
                 self.traffic(rollout);
             }
         }
-        let foot = resource.waiting().map(|waiting| output.paint(Tone::Faint, &harmless(&waiting, false)));
+        let foot =
+            resource.waiting().map(|waiting| output.paint(Tone::Faint, &harmless(&waiting, false)));
         self.foot.set_message(foot.unwrap_or_default());
     }
 
@@ -87,7 +95,8 @@ impl Tree {
     fn branch(&mut self, place: usize, template: &str) -> &ProgressBar {
         while self.branches.len() <= place {
             let bar = ProgressBar::new(1).with_style(style(template));
-            self.branches.push(self.multi.insert_before(self.traffic.first().unwrap_or(&self.foot), bar));
+            self.branches
+                .push(self.multi.insert_before(self.traffic.first().unwrap_or(&self.foot), bar));
         }
         &self.branches[place]
     }
@@ -95,11 +104,14 @@ impl Tree {
     fn phases(&mut self, output: &Output, build: &BuildView, now_ms: u64) {
         let Some(attempt) = build.attempts.last() else { return };
         for (place, phase) in attempt.phases.iter().enumerate() {
-            let took = human::duration(phase.ended_at.unwrap_or(now_ms).saturating_sub(phase.started_at));
+            let took =
+                human::duration(phase.ended_at.unwrap_or(now_ms).saturating_sub(phase.started_at));
             let mark = match (phase.ended_at, phase.skipped, phase.exit_code) {
                 (_, true, _) => output.paint(Tone::Faint, "- skipped"),
                 (None, ..) => output.paint(Tone::Notice, &format!("… {took}")),
-                (Some(_), _, Some(code)) if code != 0 => output.paint(Tone::Bad, &format!("✗ exit {code}, {took}")),
+                (Some(_), _, Some(code)) if code != 0 => {
+                    output.paint(Tone::Bad, &format!("✗ exit {code}, {took}"))
+                }
                 (Some(_), ..) => output.paint(Tone::Good, &format!("✓ {took}")),
             };
             self.branch(place, LINE).set_message(format!("{:9} {mark}", phase.phase.name()));
@@ -108,30 +120,49 @@ impl Tree {
 
     /// Draws the share of traffic and a line for each release, once the rollout has moved traffic.
     fn traffic(&mut self, rollout: &RolloutView) {
-        let arms = traffic::arms(rollout).into_iter().flatten().map(|arm| format!("  {}", traffic::arm(arm)));
+        let arms = traffic::arms(rollout)
+            .into_iter()
+            .flatten()
+            .map(|arm| format!("  {}", traffic::arm(arm)));
         let lines: Vec<String> = traffic::position(rollout).into_iter().chain(arms).collect();
         for line in self.traffic.drain(lines.len().min(self.traffic.len())..) {
             line.finish_and_clear();
             self.multi.remove(&line);
         }
         while self.traffic.len() < lines.len() {
-            self.traffic.push(self.multi.insert_before(&self.foot, ProgressBar::new(1).with_style(style(LINE))));
+            self.traffic.push(
+                self.multi.insert_before(&self.foot, ProgressBar::new(1).with_style(style(LINE))),
+            );
         }
-        self.traffic.iter().zip(lines).for_each(|(bar, line)| bar.set_message(harmless(&line, false).to_string()));
+        self.traffic
+            .iter()
+            .zip(lines)
+            .for_each(|(bar, line)| bar.set_message(harmless(&line, false).to_string()));
     }
 
     fn waves(&mut self, output: &Output, rollout: &RolloutView) {
         let many = rollout.waves.len();
         // The waves around the current one.
-        let first = (rollout.wave as usize).saturating_sub(WAVES_SHOWN_MAX / 2).min(many.saturating_sub(WAVES_SHOWN_MAX));
+        let first = (rollout.wave as usize)
+            .saturating_sub(WAVES_SHOWN_MAX / 2)
+            .min(many.saturating_sub(WAVES_SHOWN_MAX));
         for (place, wave) in rollout.waves.iter().skip(first).take(WAVES_SHOWN_MAX).enumerate() {
-            let region = wave.region.as_ref().map(|region| format!(" {region}")).unwrap_or_default();
-            let gate = rollout.gate.as_ref().filter(|_| wave.state == WaveStatus::Active).map(|gate| match gate.limit_ms {
-                0 => format!("  {}", views::name(gate.gate)),
-                limit => {
-                    format!("  {} {} of {}", views::name(gate.gate), human::duration(gate.elapsed_ms), human::duration(limit))
-                }
-            });
+            let region =
+                wave.region.as_ref().map(|region| format!(" {region}")).unwrap_or_default();
+            let gate =
+                rollout.gate.as_ref().filter(|_| wave.state == WaveStatus::Active).map(|gate| {
+                    match gate.limit_ms {
+                        0 => format!("  {}", views::name(gate.gate)),
+                        limit => {
+                            format!(
+                                "  {} {} of {}",
+                                views::name(gate.gate),
+                                human::duration(gate.elapsed_ms),
+                                human::duration(limit)
+                            )
+                        }
+                    }
+                });
             let where_they_are = lines::counts(&wave.counts, wave.targets.count);
             let state = output.paint(tone_of(wave.state.name()), wave.state.name());
             let message = format!("{where_they_are}  {state}{}", gate.unwrap_or_default());
@@ -162,7 +193,14 @@ mod tests {
             ProgressStyle::with_template(template).unwrap();
         }
         let streams = || Box::new(std::io::sink());
-        let output = Output::new(false, false, Terminal::default(), ColorChoice::Never, streams(), streams());
+        let output = Output::new(
+            false,
+            false,
+            Terminal::default(),
+            ColorChoice::Never,
+            streams(),
+            streams(),
+        );
         let rollout = complete(
             "RolloutView",
             json!({
@@ -175,11 +213,18 @@ mod tests {
             }),
         );
         let mut tree = Tree::on(ProgressDrawTarget::hidden());
-        tree.show(&output, &FollowedResource::read(ResourceKind::Rollout, &rollout).unwrap(), 61_000);
+        tree.show(
+            &output,
+            &FollowedResource::read(ResourceKind::Rollout, &rollout).unwrap(),
+            61_000,
+        );
         assert_eq!(tree.head.message(), "r7 shop@12 to production  rolling-out  1m01s");
         assert_eq!(tree.foot.message(), "waiting for 2 targets");
         let wave = &tree.branches[1];
-        assert_eq!((wave.prefix().as_str(), wave.position(), wave.length()), ("wave 2/2", 3, Some(5)));
+        assert_eq!(
+            (wave.prefix().as_str(), wave.position(), wave.length()),
+            ("wave 2/2", 3, Some(5))
+        );
         assert_eq!(wave.message(), "3/5 healthy, 2 changing  active  bake 5s of 1m");
     }
 }

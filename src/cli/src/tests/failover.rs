@@ -21,13 +21,21 @@ async fn list_of_cut_off_server_gives_way_to_that_of_another() {
     let first = Fake::start(cut_off).await;
     let second = Fake::start(|_| Reply::Json(200, json!({ "items": [{ "name": "grace" }] }))).await;
     let said = typed(&format!("{},{}", first.addr, second.addr), &["token", "ls"]).run().await;
-    assert!(said.exit == Exit::Done && said.out.contains("grace") && said.err.is_empty(), "{said:?}");
+    assert!(
+        said.exit == Exit::Done && said.out.contains("grace") && said.err.is_empty(),
+        "{said:?}"
+    );
 }
 
 #[tokio::test]
 async fn lists_are_shown_with_one_warning_when_no_server_has_a_leader() {
     let (first, second) = (Fake::start(cut_off).await, Fake::start(cut_off).await);
-    let said = typed(&format!("{},http://127.0.0.1:9,{}", first.addr, second.addr), &["status", "--quiet"]).run().await;
+    let said = typed(
+        &format!("{},http://127.0.0.1:9,{}", first.addr, second.addr),
+        &["status", "--quiet"],
+    )
+    .run()
+    .await;
     assert!(said.exit == Exit::Done && said.out.contains("shop"), "{said:?}");
     assert_eq!(said.err.matches("may be out of date").count(), 1, "{said:?}");
     assert!(!second.seen().is_empty());
@@ -36,7 +44,12 @@ async fn lists_are_shown_with_one_warning_when_no_server_has_a_leader() {
 #[tokio::test]
 async fn upload_is_sent_once_although_its_answer_is_local() {
     let (first, second) = (Fake::start(cut_off).await, Fake::start(fine).await);
-    let said = typed(&format!("{},{}", first.addr, second.addr), &["image", "pull", "registry.example/debian:13"]).run().await;
+    let said = typed(
+        &format!("{},{}", first.addr, second.addr),
+        &["image", "pull", "registry.example/debian:13"],
+    )
+    .run()
+    .await;
     assert!(said.exit == Exit::Done && second.seen().is_empty(), "{said:?}");
 }
 
@@ -51,18 +64,26 @@ async fn tokens_are_not_revoked_by_a_stale_list() {
 #[tokio::test]
 async fn tokens_are_revoked_after_a_slow_election() {
     let began = std::time::Instant::now();
-    let server = Fake::start(move |seen| if began.elapsed().as_secs() < 4 { cut_off(seen) } else { fine(seen) }).await;
+    let server =
+        Fake::start(
+            move |seen| if began.elapsed().as_secs() < 4 { cut_off(seen) } else { fine(seen) },
+        )
+        .await;
     let said = typed(&server.addr, &["token", "revoke", "ada", "--all"]).run().await;
     assert_eq!(said.exit, Exit::Done, "{said:?}");
 }
 
 fn unavailable(code: &str, retryable: bool) -> Reply {
-    Reply::Json(503, json!({ "code": code, "detail": "not now", "hint": "wait", "retryable": retryable }))
+    Reply::Json(
+        503,
+        json!({ "code": code, "detail": "not now", "hint": "wait", "retryable": retryable }),
+    )
 }
 
 #[tokio::test]
 async fn stopped_server_is_left_for_the_next_and_not_waited_for() {
-    let (stopped, next) = (Fake::start(|_| unavailable("stopped", false)).await, Fake::start(fine).await);
+    let (stopped, next) =
+        (Fake::start(|_| unavailable("stopped", false)).await, Fake::start(fine).await);
     let said = typed(&stopped.addr, &["pause", "r7"]).run().await;
     assert_eq!((said.exit, stopped.seen().len()), (Exit::Unreachable, 1), "{said:?}");
     let said = typed(&format!("{},{}", stopped.addr, next.addr), &["pause", "r7"]).run().await;
@@ -72,7 +93,11 @@ async fn stopped_server_is_left_for_the_next_and_not_waited_for() {
 #[tokio::test]
 async fn failed_change_says_whether_a_try_may_have_taken_effect() {
     async fn is_in_doubt(words: &[&str], first: fn() -> Reply) -> bool {
-        let server = Fake::start(move |seen| if seen.before == 0 { first() } else { unavailable("busy", true) }).await;
+        let server =
+            Fake::start(
+                move |seen| if seen.before == 0 { first() } else { unavailable("busy", true) },
+            )
+            .await;
         let said = typed(&server.addr, words).run().await;
         assert_eq!(said.exit, Exit::Unreachable, "{said:?}");
         said.err.contains("may have taken effect")
@@ -91,24 +116,37 @@ async fn failed_change_says_whether_a_try_may_have_taken_effect() {
 #[tokio::test]
 async fn change_that_reached_no_server_is_not_in_doubt() {
     let said = typed("http://127.0.0.1:9", &["pause", "r7"]).run().await;
-    assert!(said.exit == Exit::Unreachable && !said.err.contains("may have taken effect"), "{said:?}");
+    assert!(
+        said.exit == Exit::Unreachable && !said.err.contains("may have taken effect"),
+        "{said:?}"
+    );
 }
 
 const PULL: &[&str] = &["image", "pull", "registry.example/debian:13"];
-const SHORT_WAIT: &[(&str, &str)] = &[("SWELL_TOKEN", "swell_admin_1"), ("SWELL_REQUEST_TIMEOUT", "300ms")];
+const SHORT_WAIT: &[(&str, &str)] =
+    &[("SWELL_TOKEN", "swell_admin_1"), ("SWELL_REQUEST_TIMEOUT", "300ms")];
 
 #[tokio::test]
 async fn upload_leaves_a_frozen_server() {
     // The kernel takes its connections, and nobody reads them.
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let next = Fake::start(fine).await;
-    let said = typed_with(&format!("http://{},{}", frozen.local_addr().unwrap(), next.addr), PULL, SHORT_WAIT).run().await;
+    let said = typed_with(
+        &format!("http://{},{}", frozen.local_addr().unwrap(), next.addr),
+        PULL,
+        SHORT_WAIT,
+    )
+    .run()
+    .await;
     assert_eq!(said.exit, Exit::Done, "{said:?}");
 }
 
 #[tokio::test]
 async fn upload_waits_for_a_server_that_is_alive() {
-    let server = Fake::start(|seen| if seen.method == "POST" { Reply::Stream(Vec::new(), true) } else { fine(seen) }).await;
+    let server = Fake::start(|seen| {
+        if seen.method == "POST" { Reply::Stream(Vec::new(), true) } else { fine(seen) }
+    })
+    .await;
     let running = tokio::spawn(typed_with(&server.addr, PULL, SHORT_WAIT).run());
     until("many probes", || server.seen_at("GET", "/livez").len() > 5).await;
     assert!(!running.is_finished());
@@ -116,8 +154,12 @@ async fn upload_waits_for_a_server_that_is_alive() {
     running.abort();
 }
 
-/// Verifies a checkpoint at 9.0 on a server whose state ends at 4.0 until a read makes it catch up, and at `last` from then on.
-async fn verify_on_lagging_server(last: &'static str, reply: fn(serde_json::Value) -> Reply) -> super::fake::Said {
+/// Verifies a checkpoint at 9.0 on a server whose state ends at 4.0 until a read makes it catch up,
+/// and at `last` from then on.
+async fn verify_on_lagging_server(
+    last: &'static str,
+    reply: fn(serde_json::Value) -> Reply,
+) -> super::fake::Said {
     use std::sync::atomic::{AtomicBool, Ordering};
     use swell_model::digest::Digest;
     let has_caught_up = AtomicBool::new(false);

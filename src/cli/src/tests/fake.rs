@@ -41,7 +41,8 @@ pub struct Seen {
     pub before: usize,
 }
 
-/// The answer to a request. Successful JSON, and chunks that are a line of a log, get the required fields that they lack.
+/// The answer to a request. Successful JSON, and chunks that are a line of a log, get the required
+/// fields that they lack.
 pub enum Reply {
     Json(u16, Value),
     /// 200 from a server that could not catch up with a leader.
@@ -77,8 +78,12 @@ impl Fake {
             while let Ok((socket, _)) = listener.accept().await {
                 let (script, kept) = (script.clone(), kept.clone());
                 connections.spawn(async move {
-                    let service = service_fn(|request| answer(request, script.clone(), kept.clone()));
-                    hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(socket), service).await.ok();
+                    let service =
+                        service_fn(|request| answer(request, script.clone(), kept.clone()));
+                    hyper::server::conn::http1::Builder::new()
+                        .serve_connection(TokioIo::new(socket), service)
+                        .await
+                        .ok();
                 });
             }
         });
@@ -102,18 +107,25 @@ async fn answer(
 ) -> Result<Response<BoxBody<Bytes, Infallible>>, io::Error> {
     let (parts, body) = request.into_parts();
     let bytes = body.collect().await.map_err(io::Error::other)?.to_bytes();
-    let headers = parts.headers.iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap_or_default().to_owned()));
+    let headers = parts
+        .headers
+        .iter()
+        .map(|(name, value)| (name.to_string(), value.to_str().unwrap_or_default().to_owned()));
     let mut seen = Seen {
         method: parts.method.to_string(),
         path: parts.uri.path().to_owned(),
         query: parts.uri.query().unwrap_or_default().to_owned(),
         headers: headers.collect(),
-        body: serde_json::from_slice(&bytes).unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&bytes).into_owned())),
+        body: serde_json::from_slice(&bytes)
+            .unwrap_or_else(|_| Value::from(String::from_utf8_lossy(&bytes).into_owned())),
         before: 0,
     };
     {
         let mut kept = kept.lock().unwrap();
-        seen.before = kept.iter().filter(|other| other.method == seen.method && other.path == seen.path).count();
+        seen.before = kept
+            .iter()
+            .filter(|other| other.method == seen.method && other.path == seen.path)
+            .count();
         kept.push(seen.clone());
     }
     let mut response = Response::builder();
@@ -131,12 +143,17 @@ async fn answer(
             (200, vec![completed("application/json", value)], false)
         }
         Reply::Json(204, _) => (204, vec![String::new()], false),
-        Reply::Json(status @ ..300, value) => (status, vec![completed("application/json", value)], false),
+        Reply::Json(status @ ..300, value) => {
+            (status, vec![completed("application/json", value)], false)
+        }
         Reply::Json(status, value) => (status, vec![value.to_string()], false),
-        Reply::Stream(chunks, open) => (200, chunks.into_iter().map(completed_line).collect(), open),
+        Reply::Stream(chunks, open) => {
+            (200, chunks.into_iter().map(completed_line).collect(), open)
+        }
         Reply::Cut => return Err(io::Error::other("cut")),
     };
-    let frames = futures::stream::iter(chunks.into_iter().map(|chunk| Ok(Frame::data(Bytes::from(chunk)))));
+    let frames =
+        futures::stream::iter(chunks.into_iter().map(|chunk| Ok(Frame::data(Bytes::from(chunk)))));
     let body = match open {
         true => BodyExt::boxed(StreamBody::new(frames.chain(futures::stream::pending()))),
         false => BodyExt::boxed(StreamBody::new(frames)),
@@ -174,7 +191,8 @@ pub struct Said {
 
 impl Said {
     pub fn json(&self) -> Value {
-        serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("not one JSON value ({error}): {}", self.out))
+        serde_json::from_str(&self.out)
+            .unwrap_or_else(|error| panic!("not one JSON value ({error}): {}", self.out))
     }
 
     pub fn json_lines(&self) -> Vec<Value> {
@@ -184,7 +202,9 @@ impl Said {
 
 pub fn hooks() -> Hooks {
     Hooks {
-        pack: |dir: &Path, out: &mut dyn Write, mtime_secs: u64| Ok(write!(out, "<{} {mtime_secs}>", dir.display())?),
+        pack: |dir: &Path, out: &mut dyn Write, mtime_secs: u64| {
+            Ok(write!(out, "<{} {mtime_secs}>", dir.display())?)
+        },
         isolation: || vec![Check::passed("namespaces", "available")],
         recovery: &super::fake_recovery::FakeRecovery,
     }
@@ -205,11 +225,13 @@ pub fn typed(addr: &str, arguments: &[&str]) -> Typed {
 
 pub fn typed_with(addr: &str, arguments: &[&str], vars: &[(&'static str, &str)]) -> Typed {
     let cli: Cli = start::parse([&["swell"], arguments].concat()).unwrap();
-    let mut vars: BTreeMap<&str, String> = vars.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+    let mut vars: BTreeMap<&str, String> =
+        vars.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
     vars.insert("SWELL_ADDR", addr.to_owned());
     let var = move |name: &str| vars.get(name).cloned();
     let nowhere = tempfile::tempdir().unwrap();
-    let sources = Sources { var: &var, folder: nowhere.path(), system_file: &nowhere.path().join("none") };
+    let sources =
+        Sources { var: &var, folder: nowhere.path(), system_file: &nowhere.path().join("none") };
     let globals: Globals = cli.globals;
     let settings = Settings::from_sources(&globals, &sources).unwrap();
     let (out, err) = (Words::default(), Words::default());
@@ -255,7 +277,8 @@ impl Typed {
             start::exit_of(&context.output, end)
         };
         let ended = tokio::time::timeout(Duration::from_secs(30), running).await;
-        let exit = ended.unwrap_or_else(|_| panic!("no end; said so far:\n{}\n{}", out.text(), err.text()));
+        let exit = ended
+            .unwrap_or_else(|_| panic!("no end; said so far:\n{}\n{}", out.text(), err.text()));
         Said { out: out.text(), err: err.text(), exit }
     }
 

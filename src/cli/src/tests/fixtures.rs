@@ -1,5 +1,6 @@
-//! Completes the answers that tests write. A test gives the fields that matter to it; every other required field gets an empty value,
-//! or the first variant of its enum, as the OpenAPI document of the server describes it.
+//! Completes the answers that tests write. A test gives the fields that matter to it; every other
+//! required field gets an empty value, or the first variant of its enum, as the OpenAPI document of
+//! the server describes it.
 
 use std::sync::LazyLock;
 
@@ -18,18 +19,28 @@ pub fn complete(name: &str, mut value: Value) -> Value {
 pub fn complete_answer(method: &str, path: &str, media_type: &str, value: &mut Value) {
     let is_path = |pattern: &str| {
         pattern.split('/').count() == path.split('/').count()
-            && pattern.split('/').zip(path.split('/')).all(|(wanted, part)| wanted == part || wanted.starts_with('{'))
+            && pattern
+                .split('/')
+                .zip(path.split('/'))
+                .all(|(wanted, part)| wanted == part || wanted.starts_with('{'))
     };
-    let Some((_, methods)) = DOCUMENT["paths"].as_object().unwrap().iter().find(|(pattern, _)| is_path(pattern)) else { return };
-    let mut responses = methods[method.to_lowercase()]["responses"].as_object().into_iter().flatten();
+    let Some((_, methods)) =
+        DOCUMENT["paths"].as_object().unwrap().iter().find(|(pattern, _)| is_path(pattern))
+    else {
+        return;
+    };
+    let mut responses =
+        methods[method.to_lowercase()]["responses"].as_object().into_iter().flatten();
     if let Some((_, response)) = responses.find(|(status, _)| status.starts_with('2')) {
         fill(&response["content"][media_type]["schema"], value);
     }
 }
 
-/// The answer of `/v1/overview` with the fields of `rest`, and a pipeline for each of `deployments`.
+/// The answer of `/v1/overview` with the fields of `rest`, and a pipeline for each of
+/// `deployments`.
 pub fn overview(deployments: &Value, mut rest: Value) -> Value {
-    let pipeline = |deployment: &Value| json!({ "name": deployment["pipeline"], "deployments": [deployment] });
+    let pipeline =
+        |deployment: &Value| json!({ "name": deployment["pipeline"], "deployments": [deployment] });
     rest["pipelines"] = deployments.as_array().unwrap().iter().map(pipeline).collect();
     rest
 }

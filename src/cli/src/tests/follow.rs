@@ -1,4 +1,5 @@
-//! Following a resource: to every kind of end, through lost connections and server restarts, until time-out or Ctrl-C.
+//! Following a resource: to every kind of end, through lost connections and server restarts, until
+//! time-out or Ctrl-C.
 
 use std::{sync::Arc, time::Duration};
 
@@ -55,12 +56,16 @@ async fn deploy_prints_progress_lines_until_deployed() {
         { "number": 1, "state": "passed", "targets": { "count": 1, "names": ["web-1"] }, "counts": { "healthy": 1 } },
         { "number": 2, "state": "active", "targets": { "count": 2, "names": [] }, "counts": { "changing": 2 } },
     ]);
-    let verdicts = json!([{ "wave": 1, "gate": "bake", "verdict": "pass", "evidence": "healthy for 1m" }]);
+    let verdicts =
+        json!([{ "wave": 1, "gate": "bake", "verdict": "pass", "evidence": "healthy for 1m" }]);
     let server = Fake::start(script(vec![
         rollout("deploying", json!({})),
         rollout("canary-check", json!({})),
         rollout("rolling-out", json!({ "waves": healthy, "verdicts": verdicts })),
-        rollout("deployed", json!({ "waves": healthy, "verdicts": verdicts, "counts": { "healthy": 3 } })),
+        rollout(
+            "deployed",
+            json!({ "waves": healthy, "verdicts": verdicts, "counts": { "healthy": 3 } }),
+        ),
     ]))
     .await;
     let said = typed(&server.addr, DEPLOY).run().await;
@@ -85,10 +90,15 @@ async fn deploy_prints_progress_lines_until_deployed() {
 #[tokio::test]
 async fn deploy_tells_how_many_targets_are_healthy_where_not_all_are() {
     let counts = json!({ "counts": { "healthy": 2, "left_out": 1 } });
-    let server = Fake::start(script(vec![rollout("deploying", json!({})), rollout("deployed", counts)])).await;
+    let server =
+        Fake::start(script(vec![rollout("deploying", json!({})), rollout("deployed", counts)]))
+            .await;
     let said = typed(&server.addr, DEPLOY).run().await;
     assert_eq!(said.exit, Exit::Done);
-    assert_eq!(said.out, "r7: deployed: production is on shop@12: 2 of 3 targets are healthy (after 1m35s)\n");
+    assert_eq!(
+        said.out,
+        "r7: deployed: production is on shop@12: 2 of 3 targets are healthy (after 1m35s)\n"
+    );
 }
 
 #[tokio::test]
@@ -101,7 +111,9 @@ async fn failed_rollout_prints_its_evidence() {
             "probe": "connection refused", "output": "starting\n\u{1b}[31mpanic: no database\u{1b}[0m\n",
         }],
     });
-    let server = Fake::start(script(vec![rollout("deploying", json!({})), rollout("rolled-back", failed)])).await;
+    let server =
+        Fake::start(script(vec![rollout("deploying", json!({})), rollout("rolled-back", failed)]))
+            .await;
     let said = typed(&server.addr, DEPLOY).run().await;
     assert_eq!(said.exit, Exit::RolledBack);
     let evidence = said.err.split_once("deploying -> rolled-back\n").unwrap().1;
@@ -123,9 +135,18 @@ async fn failed_rollout_prints_its_evidence() {
 #[tokio::test]
 async fn release_is_called_quarantined_only_where_the_server_says_so() {
     let ends = [
-        (json!({ "counts": { "waiting": 3 } }), "shop@12 was not deployed to production: no target was changed"),
-        (json!({ "counts": { "waiting": 3 }, "stable": "shop@12" }), "production is back on shop@12"),
-        (json!({ "counts": { "waiting": 3, "restored": 2 }, "purpose": "rollback" }), "production is back on shop@11"),
+        (
+            json!({ "counts": { "waiting": 3 } }),
+            "shop@12 was not deployed to production: no target was changed",
+        ),
+        (
+            json!({ "counts": { "waiting": 3 }, "stable": "shop@12" }),
+            "production is back on shop@12",
+        ),
+        (
+            json!({ "counts": { "waiting": 3, "restored": 2 }, "purpose": "rollback" }),
+            "production is back on shop@11",
+        ),
         (json!({ "quarantined": false }), "production is back on shop@11"),
         (
             json!({ "stable": null, "quarantined": true }),
@@ -133,8 +154,15 @@ async fn release_is_called_quarantined_only_where_the_server_says_so() {
         ),
     ];
     for (more, end) in ends {
-        let server = Fake::start(script(vec![rollout("deploying", json!({})), rollout("rolled-back", more)])).await;
-        assert_eq!(typed(&server.addr, DEPLOY).run().await.out, format!("r7: rolled-back: {end} (after 1m35s)\n"));
+        let server = Fake::start(script(vec![
+            rollout("deploying", json!({})),
+            rollout("rolled-back", more),
+        ]))
+        .await;
+        assert_eq!(
+            typed(&server.addr, DEPLOY).run().await.out,
+            format!("r7: rolled-back: {end} (after 1m35s)\n")
+        );
     }
 }
 
@@ -148,11 +176,18 @@ async fn end_of_resource_determines_exit_code() {
         ("preempted", Exit::Failed),
     ];
     for (state, exit) in ends {
-        let server = Fake::start(script(vec![rollout("deploying", json!({})), rollout(state, json!({}))])).await;
+        let server =
+            Fake::start(script(vec![rollout("deploying", json!({})), rollout(state, json!({}))]))
+                .await;
         assert_eq!(typed(&server.addr, DEPLOY).run().await.exit, exit, "{state}");
     }
-    for (state, exit) in [("ready-to-deploy", Exit::Done), ("test-failed", Exit::Failed), ("exhausted", Exit::Failed)] {
-        let server = Fake::start(script(vec![build("queued", json!([])), build(state, json!([]))])).await;
+    for (state, exit) in [
+        ("ready-to-deploy", Exit::Done),
+        ("test-failed", Exit::Failed),
+        ("exhausted", Exit::Failed),
+    ] {
+        let server =
+            Fake::start(script(vec![build("queued", json!([])), build(state, json!([]))])).await;
         assert_eq!(typed(&server.addr, &["build", "shop"]).run().await.exit, exit, "{state}");
     }
 }
@@ -166,8 +201,12 @@ async fn failed_build_prints_its_phase_and_last_output() {
         { "phase": "checkout", "started_at": 1000, "ended_at": 1400 },
         { "phase": "build", "started_at": 1400, "ended_at": 9400, "exit_code": 2 },
     ], "failure": { "phase": "build", "reason": "the script ended with 2", "hint": "correct it and push", "output": "cc: no such file\n" } }]);
-    let server =
-        Fake::start(script(vec![build("queued", json!([])), build("building", at_work), build("build-failed", failed)])).await;
+    let server = Fake::start(script(vec![
+        build("queued", json!([])),
+        build("building", at_work),
+        build("build-failed", failed),
+    ]))
+    .await;
     let said = typed(&server.addr, &["build", "shop"]).run().await;
     insta::assert_snapshot!(said.err, @r"
     b3: building shop 012345678901 (main)
@@ -190,7 +229,9 @@ async fn failed_build_prints_its_phase_and_last_output() {
 
 #[tokio::test]
 async fn json_result_is_alone_on_standard_output() {
-    let server = Fake::start(script(vec![rollout("deploying", json!({})), rollout("deployed", json!({}))])).await;
+    let server =
+        Fake::start(script(vec![rollout("deploying", json!({})), rollout("deployed", json!({}))]))
+            .await;
     let said = typed(&server.addr, &[DEPLOY, &["--json"]].concat()).run().await;
     assert_eq!(said.json()["state"], "deployed");
     assert!(said.err.contains("r7 deploying"));
@@ -201,13 +242,21 @@ async fn detach_interrupt_and_timeout_say_how_to_resume_and_abort_nothing() {
     let server = Fake::start(script(vec![rollout("deploying", json!({}))])).await;
     let said = typed(&server.addr, &[DEPLOY, &["--detach"]].concat()).run().await;
     assert_eq!(said.exit, Exit::Done);
-    assert!(said.err.contains("swell status r7 --watch") && said.err.contains("swell abort r7"), "{}", said.err);
+    assert!(
+        said.err.contains("swell status r7 --watch") && said.err.contains("swell abort r7"),
+        "{}",
+        said.err
+    );
 
     let running = typed(&server.addr, DEPLOY);
     running.context.interrupt.press();
     let said = running.run().await;
     assert_eq!(said.exit, Exit::TimedOut);
-    assert!(said.err.contains("swell status r7 --watch") && said.err.contains("swell abort r7"), "{}", said.err);
+    assert!(
+        said.err.contains("swell status r7 --watch") && said.err.contains("swell abort r7"),
+        "{}",
+        said.err
+    );
 
     let said = typed(&server.addr, &[DEPLOY, &["--timeout", "50ms"]].concat()).run().await;
     assert_eq!(said.exit, Exit::TimedOut);
@@ -227,8 +276,11 @@ async fn interrupt_does_not_wait_for_pending_request() {
         let running = typed(&server.addr, words);
         let context = Arc::clone(&running.context);
         let end = tokio::spawn(running.run());
-        let asked =
-            || server.seen()[before..].iter().any(|seen| matches!(seen.path.as_str(), "/v1/rollouts/r7" | "/v1/overview"));
+        let asked = || {
+            server.seen()[before..]
+                .iter()
+                .any(|seen| matches!(seen.path.as_str(), "/v1/rollouts/r7" | "/v1/overview"))
+        };
         until("a request that is not answered", asked).await;
         context.interrupt.press();
         let said = end.await.unwrap();
@@ -239,10 +291,14 @@ async fn interrupt_does_not_wait_for_pending_request() {
 #[tokio::test]
 async fn heartbeat_repeats_reason_for_waiting() {
     let server = Fake::start(script(vec![rollout("deploying", json!({}))])).await;
-    let running = typed(&server.addr, DEPLOY).pace(|pace| pace.heartbeat_every = Duration::from_millis(30));
+    let running =
+        typed(&server.addr, DEPLOY).pace(|pace| pace.heartbeat_every = Duration::from_millis(30));
     let (err, context) = (running.err(), Arc::clone(&running.context));
     let end = tokio::spawn(running.run());
-    until("two heartbeats", || err.text().matches("waiting for web-1 to become healthy").count() >= 2).await;
+    until("two heartbeats", || {
+        err.text().matches("waiting for web-1 to become healthy").count() >= 2
+    })
+    .await;
     context.interrupt.press();
     assert_eq!(end.await.unwrap().exit, Exit::TimedOut);
 }
@@ -251,10 +307,12 @@ async fn heartbeat_repeats_reason_for_waiting() {
 async fn blocked_rollout_says_what_blocks_it_and_how_to_cancel() {
     let blocked = json!({ "waits_for": "the environment is frozen by admin: black friday" });
     let server = Fake::start(script(vec![rollout("blocked", blocked)])).await;
-    let running = typed(&server.addr, DEPLOY).pace(|pace| pace.heartbeat_every = Duration::from_millis(30));
+    let running =
+        typed(&server.addr, DEPLOY).pace(|pace| pace.heartbeat_every = Duration::from_millis(30));
     let (err, context) = (running.err(), Arc::clone(&running.context));
     let end = tokio::spawn(running.run());
-    let expected = "; the environment is frozen by admin: black friday; cancel with `swell abort r7`";
+    let expected =
+        "; the environment is frozen by admin: black friday; cancel with `swell abort r7`";
     until("a heartbeat", || err.text().contains(expected)).await;
     assert!(err.text().contains("r7 has not started: the environment is frozen"), "{}", err.text());
     context.interrupt.press();
@@ -264,8 +322,7 @@ async fn blocked_rollout_says_what_blocks_it_and_how_to_cancel() {
 #[tokio::test]
 async fn rollout_is_read_on_its_events_only() {
     let event = |seq: u32| {
-        let event =
-            json!({ "seq": format!("{seq}.0"), "at": 1, "by": "system", "subject": "rollout/r7", "kind": "rollout.wave" });
+        let event = json!({ "seq": format!("{seq}.0"), "at": 1, "by": "system", "subject": "rollout/r7", "kind": "rollout.wave" });
         format!("id: {seq}.0\nevent: event\ndata: {event}\n\n")
     };
     let waiting = Arc::new(std::sync::atomic::AtomicBool::new(true));
@@ -276,24 +333,31 @@ async fn rollout_is_read_on_its_events_only() {
         (_, "/v1/events") if seen.before == 0 => Reply::Stream(vec![event(1)], false),
         (_, "/v1/events") if is_waiting.load(std::sync::atomic::Ordering::Relaxed) => Reply::Cut,
         (_, "/v1/events") => Reply::Stream(vec![event(2)], true),
-        (_, _) if is_waiting.load(std::sync::atomic::Ordering::Relaxed) => Reply::Json(200, rollout("rolling-out", json!({}))),
+        (_, _) if is_waiting.load(std::sync::atomic::Ordering::Relaxed) => {
+            Reply::Json(200, rollout("rolling-out", json!({})))
+        }
         _ => Reply::Json(200, rollout("deployed", json!({}))),
     })
     .await;
     let running = typed(&server.addr, DEPLOY).pace(|pace| {
-        (pace.poll_every, pace.retry_every) = (Duration::from_secs(3600), Duration::from_secs(3600));
+        (pace.poll_every, pace.retry_every) =
+            (Duration::from_secs(3600), Duration::from_secs(3600));
         pace.heartbeat_every = Duration::from_millis(5);
     });
     let err = running.err();
     let end = tokio::spawn(running.run());
     until("the first event and many heartbeats", || {
-        err.text().contains("deploying -> rolling-out") && err.text().matches("waiting for").count() > 20
+        err.text().contains("deploying -> rolling-out")
+            && err.text().matches("waiting for").count() > 20
     })
     .await;
     waiting.store(false, std::sync::atomic::Ordering::Relaxed);
     assert_eq!(end.await.unwrap().exit, Exit::Done);
     let asked = server.seen_at("GET", "/v1/rollouts/r7").len();
-    assert!(asked <= 4, "asked {asked} times for two events, the begin of the stream and its return");
+    assert!(
+        asked <= 4,
+        "asked {asked} times for two events, the begin of the stream and its return"
+    );
 }
 
 #[tokio::test]
@@ -303,7 +367,9 @@ async fn following_survives_server_restart() {
         (_, "/v1/events") if seen.before < 3 => Reply::Cut,
         (_, "/v1/events") => silent(),
         (_, _) if seen.before == 1 => Reply::Cut,
-        (_, _) if seen.before < 4 => Reply::Json(503, json!({ "code": "no_leader", "detail": "no leader", "hint": "wait" })),
+        (_, _) if seen.before < 4 => {
+            Reply::Json(503, json!({ "code": "no_leader", "detail": "no leader", "hint": "wait" }))
+        }
         (_, _) if seen.before < 6 => Reply::Json(200, rollout("rolling-out", json!({}))),
         _ => Reply::Json(200, rollout("deployed", json!({}))),
     })
@@ -321,7 +387,10 @@ async fn following_ends_with_how_to_resume_when_server_stays_unreachable() {
         _ => Reply::Cut,
     })
     .await;
-    let said = typed(&server.addr, DEPLOY).pace(|pace| pace.away_max = Duration::from_millis(100)).run().await;
+    let said = typed(&server.addr, DEPLOY)
+        .pace(|pace| pace.away_max = Duration::from_millis(100))
+        .run()
+        .await;
     assert_eq!(said.exit, Exit::Unreachable);
     assert!(said.err.contains("swell status r7 --watch"), "{}", said.err);
 }
@@ -331,7 +400,9 @@ async fn following_survives_an_error_of_the_server() {
     let server = Fake::start(|seen| match (seen.method.as_str(), seen.path.as_str()) {
         ("POST", _) => Reply::Json(201, rollout("deploying", json!({}))),
         (_, "/v1/events") => silent(),
-        _ if seen.before == 0 => Reply::Json(500, json!({ "code": "internal", "detail": "failed to read" })),
+        _ if seen.before == 0 => {
+            Reply::Json(500, json!({ "code": "internal", "detail": "failed to read" }))
+        }
         _ => Reply::Json(200, rollout("deployed", json!({}))),
     })
     .await;
@@ -344,12 +415,22 @@ async fn following_that_ends_with_an_error_says_how_to_resume() {
     for (status, exit) in [(401, Exit::NotAllowed), (500, Exit::Failed)] {
         let server = Fake::start(move |seen| match seen.method.as_str() {
             "POST" => Reply::Json(201, rollout("deploying", json!({}))),
-            _ => Reply::Json(status, json!({ "code": "refused", "detail": "no", "hint": "ask an administrator" })),
+            _ => Reply::Json(
+                status,
+                json!({ "code": "refused", "detail": "no", "hint": "ask an administrator" }),
+            ),
         })
         .await;
-        let said = typed(&server.addr, DEPLOY).pace(|pace| pace.away_max = Duration::from_millis(50)).run().await;
+        let said = typed(&server.addr, DEPLOY)
+            .pace(|pace| pace.away_max = Duration::from_millis(50))
+            .run()
+            .await;
         assert_eq!(said.exit, exit);
-        assert!(said.err.contains("ask an administrator") && said.err.contains("swell status r7 --watch"), "{said:?}");
+        assert!(
+            said.err.contains("ask an administrator")
+                && said.err.contains("swell status r7 --watch"),
+            "{said:?}"
+        );
     }
 }
 
@@ -359,12 +440,19 @@ async fn events_resume_after_lost_connection() {
         let event = json!({ "seq": seq, "at": 1, "by": "developer:ada", "subject": "build/b3", "kind": "build.started" });
         format!("id: {seq}\nevent: event\ndata: {event}\n\n")
     };
-    let server = Fake::start(move |seen| match (seen.path.as_str(), seen.headers["accept"].contains("event-stream")) {
-        ("/v1/cluster", _) => Reply::Json(200, json!({ "last_event": "4.0" })),
-        (_, false) => Reply::Json(200, json!({ "items": [{ "seq": "4.0", "subject": "build/b3" }], "next": null })),
-        _ if seen.query.contains("after=4.0") => Reply::Stream(vec![event("5.0"), event("6.1")], false),
-        _ if seen.query.contains("after=6.1") => Reply::Stream(vec![event("7.0")], true),
-        _ => Reply::Json(400, json!({ "code": "invalid", "detail": seen.query, "hint": "" })),
+    let server = Fake::start(move |seen| {
+        match (seen.path.as_str(), seen.headers["accept"].contains("event-stream")) {
+            ("/v1/cluster", _) => Reply::Json(200, json!({ "last_event": "4.0" })),
+            (_, false) => Reply::Json(
+                200,
+                json!({ "items": [{ "seq": "4.0", "subject": "build/b3" }], "next": null }),
+            ),
+            _ if seen.query.contains("after=4.0") => {
+                Reply::Stream(vec![event("5.0"), event("6.1")], false)
+            }
+            _ if seen.query.contains("after=6.1") => Reply::Stream(vec![event("7.0")], true),
+            _ => Reply::Json(400, json!({ "code": "invalid", "detail": seen.query, "hint": "" })),
+        }
     })
     .await;
     let running = typed(&server.addr, &["events", "-f", "--json"]);
@@ -374,14 +462,21 @@ async fn events_resume_after_lost_connection() {
     context.interrupt.press();
     let said = end.await.unwrap();
     assert!(said.err.contains("no event was missed"), "{}", said.err);
-    let seqs: Vec<String> = said.json_lines().iter().filter_map(|line| line["seq"].as_str().map(str::to_owned)).collect();
+    let seqs: Vec<String> = said
+        .json_lines()
+        .iter()
+        .filter_map(|line| line["seq"].as_str().map(str::to_owned))
+        .collect();
     assert_eq!(seqs, ["4.0", "5.0", "6.1", "7.0"]);
 }
 
 #[tokio::test]
 async fn log_resumes_after_lost_connection_and_continues_with_next_attempt() {
-    let line = |n: u64, text: &str| json!({ "start": n, "end": n + 1, "phase": "build", "text": text }).to_string() + "\n";
-    let attempt = |number: u32, end: Option<&str>| json!({ "number": number, "runner": "r1", "end": end });
+    let line = |n: u64, text: &str| {
+        json!({ "start": n, "end": n + 1, "phase": "build", "text": text }).to_string() + "\n"
+    };
+    let attempt =
+        |number: u32, end: Option<&str>| json!({ "number": number, "runner": "r1", "end": end });
     let server = Fake::start(move |seen| {
         let with = |state: &str, attempts: Value| {
             let mut build = build(state, attempts.clone());
@@ -390,8 +485,13 @@ async fn log_resumes_after_lost_connection_and_continues_with_next_attempt() {
         };
         match (seen.path.as_str(), seen.before) {
             ("/v1/builds/b3", 0 | 1) => with("building", json!([attempt(1, None)])),
-            ("/v1/builds/b3", 2) => with("queued", json!([attempt(1, Some("lost")), attempt(2, None)])),
-            ("/v1/builds/b3", _) => with("ready-to-deploy", json!([attempt(1, Some("lost")), attempt(2, Some("succeeded"))])),
+            ("/v1/builds/b3", 2) => {
+                with("queued", json!([attempt(1, Some("lost")), attempt(2, None)]))
+            }
+            ("/v1/builds/b3", _) => with(
+                "ready-to-deploy",
+                json!([attempt(1, Some("lost")), attempt(2, Some("succeeded"))]),
+            ),
             (_, 0) => Reply::Stream(vec![line(0, "one"), line(1, "two")], false),
             _ if seen.query.contains("start=2") && seen.query.contains("attempt=1") => {
                 Reply::Stream(vec![line(2, "three")], false)
@@ -420,16 +520,23 @@ async fn change_is_retried_with_same_idempotency_key() {
     assert_eq!(said.exit, Exit::Done, "{}", said.err);
     let sent = server.seen_at("POST", "/v1/rollouts/r7/pause");
     assert_eq!(sent.len(), 3);
-    assert!(sent.iter().all(|seen| seen.headers["idempotency-key"] == sent[0].headers["idempotency-key"]));
+    assert!(
+        sent.iter()
+            .all(|seen| seen.headers["idempotency-key"] == sent[0].headers["idempotency-key"])
+    );
 }
 
 #[tokio::test]
 async fn change_goes_on_to_the_next_server_with_same_idempotency_key() {
     let dying = Fake::start(|_| Reply::Cut).await;
     let next = Fake::start(|_| Reply::Json(200, rollout("deploying", json!({})))).await;
-    let said = typed(&format!("{},http://127.0.0.1:9,{}", dying.addr, next.addr), &["pause", "r7"]).run().await;
+    let said = typed(&format!("{},http://127.0.0.1:9,{}", dying.addr, next.addr), &["pause", "r7"])
+        .run()
+        .await;
     assert_eq!(said.exit, Exit::Done, "{}", said.err);
-    let key = |server: &Fake| server.seen_at("POST", "/v1/rollouts/r7/pause")[0].headers["idempotency-key"].clone();
+    let key = |server: &Fake| {
+        server.seen_at("POST", "/v1/rollouts/r7/pause")[0].headers["idempotency-key"].clone()
+    };
     assert_eq!((key(&dying), dying.seen().len()), (key(&next), 1));
 }
 
@@ -437,16 +544,22 @@ async fn change_goes_on_to_the_next_server_with_same_idempotency_key() {
 async fn unreachable_server_fails_soon_with_hint() {
     let said = typed("http://127.0.0.1:9", &["whoami"]).run().await;
     assert_eq!(said.exit, Exit::Unreachable);
-    assert!(said.err.contains("error[unreachable]") && said.err.contains("swell dev"), "{}", said.err);
+    assert!(
+        said.err.contains("error[unreachable]") && said.err.contains("swell dev"),
+        "{}",
+        said.err
+    );
 }
 
 #[tokio::test]
 async fn count_of_failed_targets_is_a_lower_bound_where_the_server_keeps_no_more() {
     let most = swell_model::rollout::FAILURES_KEPT_MAX;
-    for (count, expected) in
-        [(most - 1, format!("and {} targets more", most - 4)), (most, format!("and at least {} targets more", most - 3))]
-    {
-        let failures: Vec<Value> = (0..count).map(|number| json!({ "target": format!("web-{number}") })).collect();
+    for (count, expected) in [
+        (most - 1, format!("and {} targets more", most - 4)),
+        (most, format!("and at least {} targets more", most - 3)),
+    ] {
+        let failures: Vec<Value> =
+            (0..count).map(|number| json!({ "target": format!("web-{number}") })).collect();
         let end = rollout("rolled-back", json!({ "failures": failures }));
         let server = Fake::start(script(vec![rollout("deploying", json!({})), end])).await;
         let said = typed(&server.addr, DEPLOY).run().await;
@@ -456,7 +569,9 @@ async fn count_of_failed_targets_is_a_lower_bound_where_the_server_keeps_no_more
 
 #[tokio::test]
 async fn failed_rollback_names_its_release_as_the_goal() {
-    for (purpose, expected) in [("rollback", "could be returned to shop@12"), ("deploy", "could be returned from shop@12")] {
+    for (purpose, expected) in
+        [("rollback", "could be returned to shop@12"), ("deploy", "could be returned from shop@12")]
+    {
         let end = rollout("failed", json!({ "purpose": purpose }));
         let server = Fake::start(script(vec![rollout("deploying", json!({})), end])).await;
         let said = typed(&server.addr, DEPLOY).run().await;

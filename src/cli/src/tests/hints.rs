@@ -1,4 +1,5 @@
-//! Every command line that the source or the documents name in back quotes can be typed: its subcommands and flags exist.
+//! Every command line that the source or the documents name in back quotes can be typed: its
+//! subcommands and flags exist.
 //!
 //! What is in capitals, braces or brackets stands for a value.
 
@@ -12,7 +13,8 @@ use clap::CommandFactory as _;
 use crate::Cli;
 
 /// Where command lines are named, relative to the repository.
-const PLACES: &[&str] = &["src", "xtask/src", "docs", "config", "examples", "README.md", "CONTRIBUTING.md"];
+const PLACES: &[&str] =
+    &["src", "xtask/src", "docs", "config", "examples", "README.md", "CONTRIBUTING.md"];
 
 /// Names that examples use.
 const EXAMPLES: &[&str] = &["production", "staging", "shop", "hello"];
@@ -39,14 +41,19 @@ fn fault(tree: &clap::Command, line: &str) -> Option<String> {
             return None;
         }
         if word.starts_with('-') {
-            let Some(flag) = flag(at, word) else { return Some(format!("`{}` has no flag {word}", at.get_name())) };
-            if flag.get_action().takes_values() && words.peek().is_some_and(|next| !next.starts_with('-')) {
+            let Some(flag) = flag(at, word) else {
+                return Some(format!("`{}` has no flag {word}", at.get_name()));
+            };
+            if flag.get_action().takes_values()
+                && words.peek().is_some_and(|next| !next.starts_with('-'))
+            {
                 words.next();
             }
         } else if let Some(below) = at.find_subcommand(word) {
             at = below;
         } else if at.has_subcommands() {
-            return (!is_value(word)).then(|| format!("`{}` has no subcommand {word}", at.get_name()));
+            return (!is_value(word))
+                .then(|| format!("`{}` has no subcommand {word}", at.get_name()));
         } else {
             values += 1;
             if values > at.get_positionals().count() {
@@ -54,7 +61,10 @@ fn fault(tree: &clap::Command, line: &str) -> Option<String> {
             }
             // No subcommand, so that a pipeline may have that name.
             if !is_value(word) && (at.get_name(), values, word) != ("build", 1, "show") {
-                return Some(format!("`{}` takes {word} as a value: write a value in capitals", at.get_name()));
+                return Some(format!(
+                    "`{}` takes {word} as a value: write a value in capitals",
+                    at.get_name()
+                ));
             }
         }
     }
@@ -77,7 +87,8 @@ fn is_value(word: &str) -> bool {
         || EXAMPLES.contains(&word)
 }
 
-/// The command lines in back quotes, with the numbers of their lines. A text that goes on behind a `\` is one line.
+/// The command lines in back quotes, with the numbers of their lines. A text that goes on behind a
+/// `\` is one line.
 fn command_lines(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut lines = text.lines().enumerate();
@@ -95,7 +106,10 @@ fn command_lines(text: &str) -> Vec<(usize, String)> {
 fn files(place: &Path, found: &mut Vec<PathBuf>) {
     if place.is_dir() {
         fs::read_dir(place).unwrap().for_each(|entry| files(&entry.unwrap().path(), found));
-    } else if ["rs", "md", "toml", "service"].iter().any(|extension| place.extension().is_some_and(|found| found == *extension)) {
+    } else if ["rs", "md", "toml", "service"]
+        .iter()
+        .any(|extension| place.extension().is_some_and(|found| found == *extension))
+    {
         found.push(place.to_owned());
     }
 }
@@ -111,7 +125,9 @@ fn named_command_lines_can_be_typed() {
         for (number, line) in command_lines(&fs::read_to_string(path).unwrap()) {
             count += 1;
             let place = path.strip_prefix(&root).unwrap().display();
-            faults.extend(fault(&tree, &line).map(|fault| format!("{place}:{number}: `{line}`: {fault}")));
+            faults.extend(
+                fault(&tree, &line).map(|fault| format!("{place}:{number}: `{line}`: {fault}")),
+            );
         }
     }
     assert!(count > 100, "only {count} command lines were found");
@@ -132,7 +148,10 @@ fn planted_command_lines_that_cannot_be_typed_are_caught() {
     ] {
         assert!(fault(&tree, line).is_some(), "{line}");
     }
-    assert_eq!(command_lines("one\n\"run `swell \\\n    secret set`\" and `cargo run`"), [(2, "swell secret set".to_owned())]);
+    assert_eq!(
+        command_lines("one\n\"run `swell \\\n    secret set`\" and `cargo run`"),
+        [(2, "swell secret set".to_owned())]
+    );
 }
 
 #[test]

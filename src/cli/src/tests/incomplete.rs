@@ -10,7 +10,10 @@ use crate::Exit;
 
 /// The answer of a server without a leader. The client does not repeat the request by itself.
 fn away() -> Reply {
-    Reply::Json(503, json!({ "code": "no_leader", "detail": "there is no leader", "retryable": false }))
+    Reply::Json(
+        503,
+        json!({ "code": "no_leader", "detail": "there is no leader", "retryable": false }),
+    )
 }
 
 fn secret(pipelines: &[&str], outdated: bool) -> Reply {
@@ -21,7 +24,8 @@ fn secret(pipelines: &[&str], outdated: bool) -> Reply {
     Reply::Json(200, json!({ "name": "db", "entries": [{ "versions": [{}] }], "usages": usages }))
 }
 
-/// A server on which `users` run with a secret, billing and shop once it is set, and whose rollouts never end.
+/// A server on which `users` run with a secret, billing and shop once it is set, and whose rollouts
+/// never end.
 fn rotating(seen: &Seen, users: &[&str]) -> Reply {
     match seen.path.as_str() {
         "/v1/secrets/db" => secret(users, false),
@@ -31,8 +35,17 @@ fn rotating(seen: &Seen, users: &[&str]) -> Reply {
     }
 }
 
-const ROTATE: &[&str] =
-    &["secret", "rotate", "db", "--vault", "secret/data/shop#password", "--env", "production", "--json", "-q"];
+const ROTATE: &[&str] = &[
+    "secret",
+    "rotate",
+    "db",
+    "--vault",
+    "secret/data/shop#password",
+    "--env",
+    "production",
+    "--json",
+    "-q",
+];
 
 #[tokio::test]
 async fn rotation_that_is_interrupted_names_remaining_deployments() {
@@ -41,8 +54,16 @@ async fn rotation_that_is_interrupted_names_remaining_deployments() {
     running.context.interrupt.press();
     let said = running.run().await;
     assert_eq!(said.exit, Exit::TimedOut);
-    assert_eq!(said.json()["remaining"], json!([{ "pipeline": "shop", "environment": "production" }]));
-    assert!(said.err.contains("shop in production") && said.err.contains("db --env production --keep-value"), "{}", said.err);
+    assert_eq!(
+        said.json()["remaining"],
+        json!([{ "pipeline": "shop", "environment": "production" }])
+    );
+    assert!(
+        said.err.contains("shop in production")
+            && said.err.contains("db --env production --keep-value"),
+        "{}",
+        said.err
+    );
 }
 
 #[tokio::test]
@@ -81,7 +102,10 @@ async fn detached_rotation_that_finds_another_deployment_starts_only_the_first()
     let said = typed(&server.addr, &[ROTATE, &["--detach"]].concat()).run().await;
     assert_eq!(server.seen_at("POST", "/v1/reconfigurations").len(), 1);
     assert_eq!(said.exit, Exit::Failed);
-    assert_eq!(said.json()["remaining"], json!([{ "pipeline": "shop", "environment": "production" }]));
+    assert_eq!(
+        said.json()["remaining"],
+        json!([{ "pipeline": "shop", "environment": "production" }])
+    );
 }
 
 #[tokio::test]
@@ -99,12 +123,18 @@ async fn plan_of_rollback_during_a_deploy_is_a_change() {
 
 #[tokio::test]
 async fn search_for_rare_events_is_bounded_and_says_so() {
-    // The last thousand entries of the log fit a page, and have one event that matches. Those before them take 500 pages.
+    // The last thousand entries of the log fit a page, and have one event that matches. Those
+    // before them take 500 pages.
     let server = Fake::start(|seen| {
-        let after = seen.query.split('&').find_map(|pair| pair.strip_prefix("after=")?.strip_suffix(".0")?.parse::<u64>().ok());
+        let after = seen
+            .query
+            .split('&')
+            .find_map(|pair| pair.strip_prefix("after=")?.strip_suffix(".0")?.parse::<u64>().ok());
         let page = match seen.path.as_str() {
             "/v1/cluster" => json!({ "last_event": "9000.0" }),
-            _ if after >= Some(8000) || seen.before >= 500 => json!({ "items": [{ "seq": "8999.0" }] }),
+            _ if after >= Some(8000) || seen.before >= 500 => {
+                json!({ "items": [{ "seq": "8999.0" }] })
+            }
             _ => json!({ "items": [], "next": "7.0" }),
         };
         Reply::Json(200, page)
@@ -112,7 +142,10 @@ async fn search_for_rare_events_is_bounded_and_says_so() {
     .await;
     let said = typed(&server.addr, &["events", "--subject", "token/", "--json", "-q"]).run().await;
     assert!(server.seen().len() < 500);
-    assert_eq!(said.json(), json!({ "items": [complete("EventView", json!({ "seq": "8999.0" }))], "truncated": true }));
+    assert_eq!(
+        said.json(),
+        json!({ "items": [complete("EventView", json!({ "seq": "8999.0" }))], "truncated": true })
+    );
     assert!(said.err.contains("warning: events up to 8680.0 were not searched"), "{}", said.err);
 }
 
@@ -127,15 +160,20 @@ async fn audit_that_was_cut_short_does_not_say_that_nothing_happened() {
     assert_eq!(said.out.trim_end(), "none among the entries that were searched");
 }
 
-/// A server that makes changes, and is away for the second and third request for each thing that is then waited for.
+/// A server that makes changes, and is away for the second and third request for each thing that is
+/// then waited for.
 fn restarting(seen: &Seen) -> Reply {
     let is_over = seen.before > 2;
     let value = match seen.path.as_str() {
         _ if seen.method == "GET" && matches!(seen.before, 1 | 2) => return away(),
         "/v1/leftovers/target/web-1" => json!({ "cleaning_up": !is_over }),
-        "/v1/runners/r1/edit" | "/v1/runners/r1" => json!({ "state": if is_over { "drained" } else { "draining" } }),
+        "/v1/runners/r1/edit" | "/v1/runners/r1" => {
+            json!({ "state": if is_over { "drained" } else { "draining" } })
+        }
         "/v1/restarts" => json!({ "restart": { "state": "restarting" } }),
-        "/v1/deployments" => json!({ "items": [{ "restart": { "state": if is_over { "restarted" } else { "restarting" } } }] }),
+        "/v1/deployments" => {
+            json!({ "items": [{ "restart": { "state": if is_over { "restarted" } else { "restarting" } } }] })
+        }
         "/v1/overview" => overview(
             &json!([{ "pipeline": "shop", "restart": { "state": if is_over { "restarted" } else { "restarting" } } }]),
             json!({}),
@@ -148,7 +186,9 @@ fn restarting(seen: &Seen) -> Reply {
 #[tokio::test]
 async fn wait_after_a_change_outlasts_a_restart_of_the_server() {
     let server = Fake::start(restarting).await;
-    for words in [&["fleet", "drain", "web-1"][..], &["runner", "drain", "r1"], &["restart", "shop"]] {
+    for words in
+        [&["fleet", "drain", "web-1"][..], &["runner", "drain", "r1"], &["restart", "shop"]]
+    {
         let said = typed(&server.addr, words).run().await;
         assert_eq!(said.exit, Exit::Done, "{words:?}: {}", said.err);
     }
@@ -156,14 +196,18 @@ async fn wait_after_a_change_outlasts_a_restart_of_the_server() {
 
 #[tokio::test]
 async fn wait_that_loses_the_server_for_good_says_that_the_change_was_made() {
-    let server = Fake::start(|seen| if seen.method == "GET" { away() } else { restarting(seen) }).await;
+    let server =
+        Fake::start(|seen| if seen.method == "GET" { away() } else { restarting(seen) }).await;
     let cases = [
         (&["fleet", "drain", "web-1"][..], "drained target web-1, but"),
         (&["runner", "drain", "r1"][..], "r1 takes no further builds, but"),
         (&["restart", "shop"][..], "the restart has begun, but"),
     ];
     for (words, made) in cases {
-        let said = typed(&server.addr, words).pace(|pace| pace.away_max = std::time::Duration::ZERO).run().await;
+        let said = typed(&server.addr, words)
+            .pace(|pace| pace.away_max = std::time::Duration::ZERO)
+            .run()
+            .await;
         assert_eq!(said.exit, Exit::Unreachable, "{words:?}");
         assert!(said.err.contains(made), "{words:?}: {}", said.err);
     }
@@ -204,14 +248,24 @@ async fn followed_log_that_is_gone_says_why_once_for_each_attempt() {
 
 #[tokio::test]
 async fn error_in_a_stream_of_json_is_a_result_on_one_line() {
-    let server = Fake::start(|_| Reply::Json(403, json!({ "code": "forbidden", "detail": "not for this role" }))).await;
-    for words in
-        [&["events", "-f"][..], &["logs", "b3", "-f"], &["logs", "shop", "-f"], &["status", "-w"], &["status", "r7", "-w"]]
-    {
+    let server = Fake::start(|_| {
+        Reply::Json(403, json!({ "code": "forbidden", "detail": "not for this role" }))
+    })
+    .await;
+    for words in [
+        &["events", "-f"][..],
+        &["logs", "b3", "-f"],
+        &["logs", "shop", "-f"],
+        &["status", "-w"],
+        &["status", "r7", "-w"],
+    ] {
         let said = typed(&server.addr, &[words, &["--json"]].concat()).run().await;
         assert_eq!(said.out.lines().count(), 1, "{words:?}: {}", said.out);
         let line = said.json();
-        assert_eq!((&line["type"], &line["exit"], &line["error"]["code"]), (&json!("result"), &json!(8), &json!("forbidden")));
+        assert_eq!(
+            (&line["type"], &line["exit"], &line["error"]["code"]),
+            (&json!("result"), &json!(8), &json!("forbidden"))
+        );
     }
 }
 
@@ -224,7 +278,11 @@ async fn answer_with_a_missing_field_or_an_unknown_state_is_not_understood() {
     for (answer, is_understood) in [(whole, true), (lacking, false), (unknown, false)] {
         let server = Fake::start(move |_| Reply::Stream(vec![answer.to_string()], false)).await;
         let said = typed(&server.addr, &["status", "r7"]).run().await;
-        assert_eq!((said.exit == Exit::Done, said.err.contains("not_understood")), (is_understood, !is_understood), "{said:?}");
+        assert_eq!(
+            (said.exit == Exit::Done, said.err.contains("not_understood")),
+            (is_understood, !is_understood),
+            "{said:?}"
+        );
     }
 }
 
@@ -233,7 +291,10 @@ async fn gap_in_followed_events_is_reported_with_quiet_and_json() {
     let server = Fake::start(|seen| match seen.before {
         0 => Reply::Json(200, json!({})),
         1 => Reply::Json(410, json!({ "code": "cursor_too_old", "cursor": "8.0" })),
-        _ => Reply::Stream(vec!["id: 9.0\nevent: event\ndata: {\"seq\":\"9.0\"}\n\n".to_owned()], true),
+        _ => Reply::Stream(
+            vec!["id: 9.0\nevent: event\ndata: {\"seq\":\"9.0\"}\n\n".to_owned()],
+            true,
+        ),
     })
     .await;
     let running = typed(&server.addr, &["events", "-f", "--json", "-q"]);

@@ -1,4 +1,5 @@
-//! Every command, run against a scripted server: with `--json`, it prints one JSON object and nothing else.
+//! Every command, run against a scripted server: with `--json`, it prints one JSON object and
+//! nothing else.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -37,12 +38,15 @@ fn one(name: &str) -> Value {
 /// A server on which every request succeeds.
 pub fn fine(seen: &Seen) -> Reply {
     let parts: Vec<&str> = seen.path.trim_start_matches('/').split('/').collect();
-    let event =
-        json!({ "seq": "4.0", "at": 1, "by": "developer:ada", "subject": "build/b3", "kind": "build.queued", "to": "queued" });
+    let event = json!({ "seq": "4.0", "at": 1, "by": "developer:ada", "subject": "build/b3", "kind": "build.queued", "to": "queued" });
     let value = match (seen.method.as_str(), parts.as_slice()) {
         ("GET", ["v1", "whoami"]) => json!({ "role": "developer", "name": "ada" }),
-        (_, ["v1", "tasks", _, "output"]) => json!({ "data": "b2sK", "skipped": 0, "next": 3, "ended": true }),
-        (_, ["v1", "tasks", ..]) => json!({ "id": "j5", "kind": "manual", "state": "succeeded", "ended": true }),
+        (_, ["v1", "tasks", _, "output"]) => {
+            json!({ "data": "b2sK", "skipped": 0, "next": 3, "ended": true })
+        }
+        (_, ["v1", "tasks", ..]) => {
+            json!({ "id": "j5", "kind": "manual", "state": "succeeded", "ended": true })
+        }
         (_, ["v1", "pipelines", _, "tasks"]) => json!({ "items": [], "schedules": [] }),
         (_, ["v1", "pipelines", _, "flags", ..]) => json!({ "items": [] }),
         (_, ["v1", "environments", _, "deployments", _, "hold"]) => json!({ "name": "production" }),
@@ -56,7 +60,9 @@ pub fn fine(seen: &Seen) -> Reply {
         (_, ["v1", "cluster", "servers" | "leader" | "feature-level", ..]) => {
             json!({ "leader": 1, "failure_tolerance": 0, "servers": [{ "id": 1 }] })
         }
-        (_, ["v1", "cluster", "ca", ..]) => json!({ "number": 1, "hash": DIGEST, "certificate": "PEM\n" }),
+        (_, ["v1", "cluster", "ca", ..]) => {
+            json!({ "number": 1, "hash": DIGEST, "certificate": "PEM\n" })
+        }
         (_, ["v1", "cluster", "signing-key"]) => json!({ "public_key": "PEM\n" }),
         (_, ["v1", "cluster", "seal-key"]) => json!({ "seal_key": "00" }),
         ("GET", ["v1", "secrets"]) => one("db"),
@@ -67,8 +73,12 @@ pub fn fine(seen: &Seen) -> Reply {
         ("GET", ["v1", "audit", "chain"]) => {
             json!({ "events": 9, "up_to": "9.0", "previous": swell_model::digest::Digest::default(), "head": DIGEST })
         }
-        ("GET", ["readyz"]) => json!({ "ready": true, "checks": [{ "name": "leader", "ok": true, "detail": "server 1" }] }),
-        ("GET", ["v1", "events"]) if seen.headers.get("accept").is_some_and(|kind| kind.contains("event-stream")) => {
+        ("GET", ["readyz"]) => {
+            json!({ "ready": true, "checks": [{ "name": "leader", "ok": true, "detail": "server 1" }] })
+        }
+        ("GET", ["v1", "events"])
+            if seen.headers.get("accept").is_some_and(|kind| kind.contains("event-stream")) =>
+        {
             return Reply::Stream(vec![format!("id: 4.0\nevent: event\ndata: {event}\n\n")], true);
         }
         ("GET", ["v1", "events"]) if seen.query.contains("subject=cluster") => {
@@ -78,25 +88,41 @@ pub fn fine(seen: &Seen) -> Reply {
         ("GET", ["v1", "events"]) => json!({ "items": [event], "next": null }),
         ("GET", ["v1", "pipelines", _, "logs"]) => {
             return Reply::Stream(
-                vec![json!({ "type": "log", "target": "web-1", "text": "listening" }).to_string() + "\n"],
+                vec![
+                    json!({ "type": "log", "target": "web-1", "text": "listening" }).to_string()
+                        + "\n",
+                ],
                 false,
             );
         }
         ("GET", ["v1", "builds", _, "log"]) => {
-            let line =
-                |n: u64| json!({ "start": n, "end": n + 1, "phase": "build", "text": format!("line {n}\n") }).to_string() + "\n";
+            let line = |n: u64| {
+                json!({ "start": n, "end": n + 1, "phase": "build", "text": format!("line {n}\n") })
+                    .to_string()
+                    + "\n"
+            };
             return Reply::Stream(vec![line(0), line(1)], false);
         }
         ("GET", ["v1", "builds", _, "log", "excerpt"]) => {
             json!({ "lines": [{ "number": 9, "text": "error: no", "matches": true }] })
         }
-        (_, ["v1", "builds"]) if seen.method == "GET" => json!({ "items": [build()], "next": null }),
-        (_, ["v1", "rollouts"]) if seen.method == "GET" => json!({ "items": [rollout()], "next": null }),
+        (_, ["v1", "builds"]) if seen.method == "GET" => {
+            json!({ "items": [build()], "next": null })
+        }
+        (_, ["v1", "rollouts"]) if seen.method == "GET" => {
+            json!({ "items": [rollout()], "next": null })
+        }
         (_, ["v1", "builds", ..] | ["v1", "pipelines", _, "artifacts"]) => build(),
         (_, ["v1", "rollouts" | "rollbacks" | "reconfigurations", ..]) => rollout(),
-        (_, ["v1", "plans"]) => json!({ "release": "shop@12", "stable": "shop@12", "environment": "production" }),
-        (_, ["v1", "restarts"]) => json!({ "environment": "production", "restart": { "state": "restarted" } }),
-        (_, ["v1", "why", _]) => json!({ "id": "r7", "summary": "r7 is deployed", "rollout": rollout(), "events": [event] }),
+        (_, ["v1", "plans"]) => {
+            json!({ "release": "shop@12", "stable": "shop@12", "environment": "production" })
+        }
+        (_, ["v1", "restarts"]) => {
+            json!({ "environment": "production", "restart": { "state": "restarted" } })
+        }
+        (_, ["v1", "why", _]) => {
+            json!({ "id": "r7", "summary": "r7 is deployed", "rollout": rollout(), "events": [event] })
+        }
         (_, ["v1", "releases", id]) => {
             json!({ "id": id, "pipeline": id.split('@').next(), "build": "b3", "commit": id, "file": {} })
         }
@@ -106,14 +132,19 @@ pub fn fine(seen: &Seen) -> Reply {
             json!({ "items": [{ "environment": "production", "pipeline": "shop", "stable": "shop@12" }], "next": null })
         }
         ("GET", ["v1", "overview"]) => {
-            let deployments = json!([{ "environment": "production", "pipeline": "shop", "stable": "shop@12" }]);
+            let deployments =
+                json!([{ "environment": "production", "pipeline": "shop", "stable": "shop@12" }]);
             overview(&deployments, json!({ "rollouts": [rollout()], "builds": [build()] }))
         }
-        ("GET", ["v1", "placements"]) => json!({ "items": [{ "environment": "production", "pipeline": "shop" }] }),
+        ("GET", ["v1", "placements"]) => {
+            json!({ "items": [{ "environment": "production", "pipeline": "shop" }] })
+        }
         ("GET", ["v1", "environments"]) => one("production"),
         ("GET", ["v1", "forges"]) => one("hub"),
         ("GET", ["v1", "targets" | "pipelines" | "repositories"]) => one("shop"),
-        ("DELETE", ["v1", "environments" | "pipelines" | "repositories" | "targets", _]) => json!({ "consequences": [] }),
+        ("DELETE", ["v1", "environments" | "pipelines" | "repositories" | "targets", _]) => {
+            json!({ "consequences": [] })
+        }
         ("DELETE", ["v1", "environments", name, "freeze-windows", _]) => json!({ "name": name }),
         ("DELETE", _) => return Reply::Json(204, Value::Null),
         _ => json!({ "name": "shop", "path": "/git/shop", "source": { "hosted": "shop" } }),
@@ -152,7 +183,17 @@ const RUNS: &[&[&str]] = &[
     &["flag", "rm", "shop", "new"],
     &["env", "protect", "production", "--approvals", "1"],
     &["env", "unprotect", "production"],
-    &["env", "window", "add", "production", "eve", "--from", "2027-12-24T12:00", "--until", "2027-12-27T08:00"],
+    &[
+        "env",
+        "window",
+        "add",
+        "production",
+        "eve",
+        "--from",
+        "2027-12-24T12:00",
+        "--until",
+        "2027-12-27T08:00",
+    ],
     &["env", "window", "rm", "production", "eve"],
     &["pause", "r7"],
     &["resume", "r7"],
@@ -205,7 +246,17 @@ const RUNS: &[&[&str]] = &[
     &["pipeline", "edit", "shop", "--cron", "@daily", "--hotfix", "fix/*,main", "--runner-labels"],
     &["pipeline", "rename", "shop", "store"],
     &["pipeline", "rm", "shop", "--yes"],
-    &["forge", "set", "hub", "--provider", "gitea", "--url", "https://git.example", "--hook-secret", "hook"],
+    &[
+        "forge",
+        "set",
+        "hub",
+        "--provider",
+        "gitea",
+        "--url",
+        "https://git.example",
+        "--hook-secret",
+        "hook",
+    ],
     &["forge", "ls"],
     &["forge", "rm", "hub"],
     &["trigger", "set", "shop", "--poll", "1m", "--forks"],
@@ -218,7 +269,16 @@ const RUNS: &[&[&str]] = &[
     &["repo", "rename", "shop", "store"],
     &["repo", "rm", "shop"],
     &["repo", "show", "shop"],
-    &["artifact", "push", "shop", "@", "--commit", "0123456789012345678901234567890123456789", "--file", "@/swell.toml"],
+    &[
+        "artifact",
+        "push",
+        "shop",
+        "@",
+        "--commit",
+        "0123456789012345678901234567890123456789",
+        "--file",
+        "@/swell.toml",
+    ],
     &["artifact", "ls", "shop"],
     &["artifact", "show", "aaaa"],
     &["artifact", "pull", "shop@12", "@/new"],
@@ -284,8 +344,10 @@ const RUNS: &[&[&str]] = &[
     &["version"],
 ];
 
-/// Roles print no result; the output of `completion` is for a shell, that of `git-credential` for git.
-const WITHOUT_RESULT: &[&str] = &["dev", "cluster init", "server", "agent", "gateway", "completion", "git-credential"];
+/// Roles print no result; the output of `completion` is for a shell, that of `git-credential` for
+/// git.
+const WITHOUT_RESULT: &[&str] =
+    &["dev", "cluster init", "server", "agent", "gateway", "completion", "git-credential"];
 
 fn prepare(folder: &Path) {
     use std::os::unix::fs::PermissionsExt as _;
@@ -293,10 +355,14 @@ fn prepare(folder: &Path) {
     std::fs::write(folder.join("key.pub"), "age1pq1\n").unwrap();
     let key = SigningKey::of(&SealKey::from_hex(&"0".repeat(64)).unwrap()).unwrap();
     let subject = json!([{ "digest": { "sha256": swell_model::digest::Digest::of(b"").hex() } }]);
-    let statement = json!({ "predicateType": "https://slsa.dev/provenance/v1", "subject": subject }).to_string();
-    for (name, text) in
-        [("built", String::new()), ("built.intoto.jsonl", key.sign(statement.as_bytes())), ("cluster.pem", key.public_pem())]
-    {
+    let statement =
+        json!({ "predicateType": "https://slsa.dev/provenance/v1", "subject": subject })
+            .to_string();
+    for (name, text) in [
+        ("built", String::new()),
+        ("built.intoto.jsonl", key.sign(statement.as_bytes())),
+        ("cluster.pem", key.public_pem()),
+    ] {
         std::fs::write(folder.join(name), text).unwrap();
     }
     std::fs::remove_file(folder.join("new.intoto.jsonl")).ok();
@@ -311,7 +377,11 @@ fn prepare(folder: &Path) {
 fn filled(run: &[&str], folder: &Path) -> Vec<String> {
     run.iter()
         .map(|word| word.replace('@', "\0").replace("\0/", &format!("{}/", folder.display())))
-        .map(|word| if word == "\0" { folder.display().to_string() } else { word.replace('\0', "@") })
+        .map(
+            |word| {
+                if word == "\0" { folder.display().to_string() } else { word.replace('\0', "@") }
+            },
+        )
         .collect()
 }
 
@@ -332,7 +402,11 @@ async fn every_command_prints_text_and_with_json_one_object() {
             if json {
                 words.push("--json");
             }
-            let vars = [("SWELL_TOKEN", "swell_developer_1"), ("XDG_CONFIG_HOME", home.as_str()), ("SWELL_TOKEN_FILE", "")];
+            let vars = [
+                ("SWELL_TOKEN", "swell_developer_1"),
+                ("XDG_CONFIG_HOME", home.as_str()),
+                ("SWELL_TOKEN_FILE", ""),
+            ];
             let said = typed_with(&server.addr, &words, &vars).run().await;
             assert_eq!(said.exit, Exit::Done, "{words:?}: {said:?}");
             assert!(!said.out.is_empty(), "{words:?} prints no result");
@@ -344,7 +418,9 @@ async fn every_command_prints_text_and_with_json_one_object() {
                 "{words:?} must not use color without a terminal"
             );
         }
-        let leaf = all.iter().find(|leaf| leaf.split(' ').eq(run.iter().take(leaf.split(' ').count()).copied()));
+        let leaf = all
+            .iter()
+            .find(|leaf| leaf.split(' ').eq(run.iter().take(leaf.split(' ').count()).copied()));
         covered.extend(leaf.cloned());
     }
     covered.extend(WITHOUT_RESULT.iter().map(|leaf| (*leaf).to_owned()));
@@ -373,10 +449,14 @@ async fn watch_with_json_prints_object_per_line_and_result_last() {
 async fn error_is_json_with_json_flag() {
     let problem = json!({ "code": "held", "detail": "production is held", "hint": "swell abort r7", "holder": "rollout/r7" });
     let server = Fake::start(move |_| Reply::Json(409, problem.clone())).await;
-    let said = typed(&server.addr, &["deploy", "shop", "--env", "production", "--json"]).run().await;
+    let said =
+        typed(&server.addr, &["deploy", "shop", "--env", "production", "--json"]).run().await;
     assert_eq!(said.exit, Exit::Conflict);
     let error = &said.json()["error"];
-    assert_eq!((&error["code"], &error["holder"], &error["exit"]), (&json!("held"), &json!("rollout/r7"), &json!(7)));
+    assert_eq!(
+        (&error["code"], &error["holder"], &error["exit"]),
+        (&json!("held"), &json!("rollout/r7"), &json!(7))
+    );
     let said = typed(&server.addr, &["deploy", "shop", "--env", "production"]).run().await;
     assert!(said.out.is_empty() && said.err.contains("held by: rollout/r7"), "{said:?}");
 }

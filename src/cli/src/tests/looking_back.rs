@@ -1,4 +1,5 @@
-//! Commands that look at the past: `swell status --at`, `swell changes`, and the commits in `swell diff`.
+//! Commands that look at the past: `swell status --at`, `swell changes`, and the commits in
+//! `swell diff`.
 
 use serde_json::json;
 
@@ -24,7 +25,8 @@ async fn status_at_a_time_lists_placements_by_environment() {
     staging      blog      blog@2                                r2
     ");
     assert!(said.err.starts_with("at 1970-01-01 00:01:00 ("), "{said:?}");
-    let said = typed(&server.addr, &["status", "--at", "1970-01-01 00:01", "shop", "--json"]).run().await;
+    let said =
+        typed(&server.addr, &["status", "--at", "1970-01-01 00:01", "shop", "--json"]).run().await;
     assert_eq!(said.json()["at"], 60_000);
     assert_eq!(server.seen()[1].query, "at=60000&pipeline=shop&limit=500");
     let said = typed(&server.addr, &["status", "--at", "9000-01-01"]).run().await;
@@ -42,25 +44,42 @@ async fn changes_are_listed_across_empty_pages_and_say_when_there_are_more() {
         Reply::Json(200, page)
     })
     .await;
-    let said = typed(&server.addr, &["changes", "--until", "1970-01-03", "--by", "ada", "--pipeline", "shop"]).run().await;
+    let said = typed(
+        &server.addr,
+        &["changes", "--until", "1970-01-03", "--by", "ada", "--pipeline", "shop"],
+    )
+    .run()
+    .await;
     insta::assert_snapshot!(said.out, @r"
     WHEN                 WHO           WHAT                   WHY
     1970-01-01 00:00:09  admin:ada     production was frozen  a sale
     1970-01-01 00:00:02  developer:bo  shop@12 was deployed
     ");
     assert_eq!(said.err, "");
-    assert_eq!(server.seen()[0].query, "order=newest&only=changes&since=86400000&until=172800000&by=ada&pipeline=shop&limit=101");
+    assert_eq!(
+        server.seen()[0].query,
+        "order=newest&only=changes&since=86400000&until=172800000&by=ada&pipeline=shop&limit=101"
+    );
     let said = typed(&server.addr, &["changes", "-n", "1", "--json"]).run().await;
-    assert_eq!((said.json()["items"].as_array().unwrap().len(), &said.json()["truncated"]), (1, &json!(true)));
+    assert_eq!(
+        (said.json()["items"].as_array().unwrap().len(), &said.json()["truncated"]),
+        (1, &json!(true))
+    );
     assert!(said.err.contains("only the newest 1 are listed"), "{said:?}");
-    assert_eq!(typed(&server.addr, &["changes", "--since", "1h", "--until", "2h"]).run().await.exit, Exit::Usage);
+    assert_eq!(
+        typed(&server.addr, &["changes", "--since", "1h", "--until", "2h"]).run().await.exit,
+        Exit::Usage
+    );
 }
 
 #[tokio::test]
 async fn search_for_changes_is_bounded_and_does_not_claim_that_there_are_none() {
     let server = answering(vec![("/v1/events", json!({ "items": [], "next": "7.0" }))]).await;
     let said = typed(&server.addr, &["changes"]).run().await;
-    assert_eq!((said.out.as_str(), server.seen().len()), ("no changes among the events that were searched\n", 40));
+    assert_eq!(
+        (said.out.as_str(), server.seen().len()),
+        ("no changes among the events that were searched\n", 40)
+    );
     assert!(said.err.contains("older events were not searched"), "{said:?}");
 }
 
@@ -86,21 +105,34 @@ async fn diff_lists_added_and_dropped_commits_without_control_characters() {
     "#);
     let said = typed(&server.addr, &["diff", "shop@12", "11"]).run().await;
     assert!(said.out.contains("shop@11 drops 1 commit:") && !said.out.contains("adds"), "{said:?}");
-    let commits = &typed(&server.addr, &["diff", "shop@12", "11", "--json"]).run().await.json()["commits"];
-    assert_eq!((&commits["added"], &commits["dropped"][0]["id"]), (&json!([]), &json!("0123456789abcdef")));
+    let commits =
+        &typed(&server.addr, &["diff", "shop@12", "11", "--json"]).run().await.json()["commits"];
+    assert_eq!(
+        (&commits["added"], &commits["dropped"][0]["id"]),
+        (&json!([]), &json!("0123456789abcdef"))
+    );
 }
 
 #[tokio::test]
 async fn diff_without_commits_says_why_and_shows_the_rest() {
     let server = Fake::start(|seen| match seen.path.ends_with("/commits") {
-        true => Reply::Json(200, json!({ "commits": [], "more": false, "unavailable": "the repository is gone" })),
+        true => Reply::Json(
+            200,
+            json!({ "commits": [], "more": false, "unavailable": "the repository is gone" }),
+        ),
         false => fine(seen),
     })
     .await;
-    for (other, why) in [("12", "the repository is gone"), ("blog@2", "the releases are of different pipelines")] {
+    for (other, why) in
+        [("12", "the repository is gone"), ("blog@2", "the releases are of different pipelines")]
+    {
         let said = typed(&server.addr, &["diff", "shop@11", other]).run().await;
         assert_eq!(said.exit, Exit::Done);
-        assert!(said.out.contains("~ commit") && said.out.ends_with(&format!("commits are not listed: {why}\n")), "{said:?}");
+        assert!(
+            said.out.contains("~ commit")
+                && said.out.ends_with(&format!("commits are not listed: {why}\n")),
+            "{said:?}"
+        );
     }
 }
 
@@ -119,7 +151,11 @@ async fn release_with_a_pipeline_file_as_the_server_writes_it_is_understood() {
         auto = ["main"]
     "#;
     let file: PipelineFile = toml::from_str(text).unwrap();
-    let server = answering(vec![("/v1/releases/shop@12", json!({ "id": "shop@12", "pipeline": "shop", "file": file }))]).await;
+    let server = answering(vec![(
+        "/v1/releases/shop@12",
+        json!({ "id": "shop@12", "pipeline": "shop", "file": file }),
+    )])
+    .await;
     let said = typed(&server.addr, &["diff", "shop@11", "12"]).run().await;
     assert!(said.out.contains("+ service.app.env.LOG = \"info\""), "{said:?}");
 }

@@ -110,13 +110,18 @@ async fn plan_exit_code_tells_whether_something_would_change() {
     })
     .await;
     assert_eq!(typed(&server.addr, &["plan", "shop"]).run().await.exit, Exit::Changes);
-    assert_eq!(typed(&server.addr, &["plan", "shop", "--release", "11"]).run().await.exit, Exit::Done);
+    assert_eq!(
+        typed(&server.addr, &["plan", "shop", "--release", "11"]).run().await.exit,
+        Exit::Done
+    );
 }
 
 #[tokio::test]
 async fn secret_for_a_pipeline_without_a_use_names_the_missing_flags() {
     let server = Fake::start(fine).await;
-    let said = typed(&server.addr, &["secret", "set", "db", "--keep-value", "--pipeline", "shop"]).run().await;
+    let said = typed(&server.addr, &["secret", "set", "db", "--keep-value", "--pipeline", "shop"])
+        .run()
+        .await;
     assert_eq!(said.exit, Exit::Usage);
     assert!(said.err.contains("add --builds, --services, --webhooks or --host"), "{}", said.err);
 }
@@ -124,7 +129,10 @@ async fn secret_for_a_pipeline_without_a_use_names_the_missing_flags() {
 #[tokio::test]
 async fn rollback_to_the_stable_release_names_it_once() {
     let server = Fake::start(|seen| match seen.path.as_str() {
-        "/v1/plans" => Reply::Json(200, json!({ "release": "shop@11", "stable": "shop@11", "environment": "production" })),
+        "/v1/plans" => Reply::Json(
+            200,
+            json!({ "release": "shop@11", "stable": "shop@11", "environment": "production" }),
+        ),
         _ => fine(seen),
     })
     .await;
@@ -135,14 +143,24 @@ async fn rollback_to_the_stable_release_names_it_once() {
 #[tokio::test]
 async fn rollback_names_release_before_start_and_refuses_ambiguous_environment() {
     let server = Fake::start(|seen| match (seen.method.as_str(), seen.path.as_str()) {
-        (_, "/v1/plans") => Reply::Json(200, json!({ "release": "shop@11", "stable": "shop@12", "environment": "production" })),
+        (_, "/v1/plans") => Reply::Json(
+            200,
+            json!({ "release": "shop@11", "stable": "shop@12", "environment": "production" }),
+        ),
         _ => fine(seen),
     })
     .await;
     let said = typed(&server.addr, &["rollback", "shop", "--why", "errors"]).run().await;
-    assert!(said.err.starts_with("rolling back production from shop@12 to shop@11\n"), "{}", said.err);
+    assert!(
+        said.err.starts_with("rolling back production from shop@12 to shop@11\n"),
+        "{}",
+        said.err
+    );
     let asked = &server.seen_at("POST", "/v1/rollbacks")[0].body;
-    assert_eq!(*asked, json!({ "pipeline": "shop", "environment": "production", "to": "shop@11", "why": "errors" }));
+    assert_eq!(
+        *asked,
+        json!({ "pipeline": "shop", "environment": "production", "to": "shop@11", "why": "errors" })
+    );
 
     let ambiguous = json!({
         "status": 409, "code": "ambiguous", "detail": "shop runs in 2 environments: production, staging",
@@ -164,7 +182,10 @@ async fn rollback_names_release_before_start_and_refuses_ambiguous_environment()
         }
     }
     assert!(server.seen_at("POST", "/v1/rollbacks").is_empty());
-    assert!(server.seen().iter().all(|seen| seen.path == "/v1/plans"), "the server knows where the pipeline runs");
+    assert!(
+        server.seen().iter().all(|seen| seen.path == "/v1/plans"),
+        "the server knows where the pipeline runs"
+    );
 }
 
 #[tokio::test]
@@ -186,9 +207,16 @@ async fn unknown_name_is_refused_with_suggestion_of_same_kind() {
         }
     })
     .await;
-    let said = typed(&server.addr, &["deploy", "shop", "--env", "shop", "--release", "99"]).run().await;
-    assert!(!said.err.contains("did you mean"), "a release is not answered with a pipeline: {}", said.err);
-    for words in [&["history", "shpo"][..], &["plan", "shpo", "--env", "production"], &["rollback", "shpo"]] {
+    let said =
+        typed(&server.addr, &["deploy", "shop", "--env", "shop", "--release", "99"]).run().await;
+    assert!(
+        !said.err.contains("did you mean"),
+        "a release is not answered with a pipeline: {}",
+        said.err
+    );
+    for words in
+        [&["history", "shpo"][..], &["plan", "shpo", "--env", "production"], &["rollback", "shpo"]]
+    {
         let said = typed(&server.addr, words).run().await;
         assert_eq!(said.exit, Exit::Usage, "{words:?}");
         assert!(said.err.contains("did you mean `shop`?"), "{words:?}: {}", said.err);
@@ -211,7 +239,11 @@ async fn file_on_which_every_build_fails_is_not_called_valid() {
     };
     let said = validate("[task.report]\ncommand = [\"bin/report\"]\ncron = \"nightly\"\n").await;
     assert_eq!(said.exit, Exit::Usage);
-    assert!(said.out.contains("is not a cron expression") && !said.out.contains("is valid"), "{}", said.out);
+    assert!(
+        said.out.contains("is not a cron expression") && !said.out.contains("is valid"),
+        "{}",
+        said.out
+    );
     let said = validate("[build]\nrun = \"make\"\n").await;
     assert_eq!(said.exit, Exit::Done);
     assert!(said.out.contains("builds need a [package] section"), "{}", said.out);
@@ -222,7 +254,12 @@ async fn freeze_without_reason_is_refused_with_command_to_run() {
     let server = Fake::start(fine).await;
     let said = typed(&server.addr, &["env", "freeze", "staging"]).run().await;
     assert_eq!(said.exit, Exit::Usage);
-    assert!(said.err.contains("--why is required") && said.err.contains("`swell env freeze staging --why TEXT`"), "{}", said.err);
+    assert!(
+        said.err.contains("--why is required")
+            && said.err.contains("`swell env freeze staging --why TEXT`"),
+        "{}",
+        said.err
+    );
     assert!(server.seen_at("POST", "/v1/environments/staging/freeze").is_empty());
 }
 
@@ -235,16 +272,28 @@ async fn why_says_that_a_build_failed_only_where_its_attempt_ended_it() {
         })
         .await;
         let said = typed(&server.addr, &["why", "b3"]).run().await;
-        assert_eq!(said.out.contains("b3 failed: runner r1 is gone"), has_failed, "{state}: {}", said.out);
+        assert_eq!(
+            said.out.contains("b3 failed: runner r1 is gone"),
+            has_failed,
+            "{state}: {}",
+            said.out
+        );
     }
 }
 
 #[tokio::test]
 async fn status_of_a_blocked_rollout_says_what_blocks_it() {
-    let server =
-        Fake::start(|_| Reply::Json(200, json!({ "id": "r7", "state": "blocked", "waits_for": "it waits for its plan" }))).await;
+    let server = Fake::start(|_| {
+        Reply::Json(
+            200,
+            json!({ "id": "r7", "state": "blocked", "waits_for": "it waits for its plan" }),
+        )
+    })
+    .await;
     let said = typed(&server.addr, &["status", "r7"]).run().await;
-    let is_reason = |line: &str| line.trim_start().starts_with("blocked") && line.ends_with("it waits for its plan");
+    let is_reason = |line: &str| {
+        line.trim_start().starts_with("blocked") && line.ends_with("it waits for its plan")
+    };
     assert!(said.out.lines().any(is_reason) && !said.out.contains("waiting for"), "{}", said.out);
 }
 
@@ -257,8 +306,15 @@ async fn build_that_is_being_canceled_says_so() {
     })
     .await;
     let said = typed(&server.addr, &["abort", "b54", "--why", "wrong branch"]).run().await;
-    assert_eq!(server.seen_at("POST", "/v1/builds/b54/cancel")[0].body, json!({ "why": "wrong branch" }));
-    assert!(said.out.contains("b54") && said.out.contains("is being canceled; waiting for the runner"), "{}", said.out);
+    assert_eq!(
+        server.seen_at("POST", "/v1/builds/b54/cancel")[0].body,
+        json!({ "why": "wrong branch" })
+    );
+    assert!(
+        said.out.contains("b54") && said.out.contains("is being canceled; waiting for the runner"),
+        "{}",
+        said.out
+    );
 }
 
 #[tokio::test]
@@ -270,8 +326,12 @@ async fn invalid_pipeline_file_is_shown_with_caret() {
     assert_eq!(said.exit, Exit::Usage);
     assert!(said.out.contains("2 | memroy = \"4GiB\"\n   | ^^^^^^\n"), "{}", said.out);
     assert!(said.out.contains("did you mean `memory`?"), "{}", said.out);
-    let said = typed("http://127.0.0.1:9", &["validate", "--json", file.to_str().unwrap()]).run().await;
-    assert_eq!((&said.json()["valid"], &said.json()["problems"][0]["line"]), (&json!(false), &json!(2)));
+    let said =
+        typed("http://127.0.0.1:9", &["validate", "--json", file.to_str().unwrap()]).run().await;
+    assert_eq!(
+        (&said.json()["valid"], &said.json()["problems"][0]["line"]),
+        (&json!(false), &json!(2))
+    );
 }
 
 #[tokio::test]
@@ -283,21 +343,36 @@ async fn artifact_upload_starts_with_pipeline_file_and_is_retried_whole() {
     // The first try is cut: the second must send everything again.
     let server = Fake::start(|seen| if seen.before == 0 { Reply::Cut } else { fine(seen) }).await;
     let commit = "0123456789012345678901234567890123456789";
-    let words = ["artifact", "push", "shop", "/out", "--commit", commit, "--file", &file, "--ref", "refs/heads/main"];
+    let words = [
+        "artifact",
+        "push",
+        "shop",
+        "/out",
+        "--commit",
+        commit,
+        "--file",
+        &file,
+        "--ref",
+        "refs/heads/main",
+    ];
     let vars = [("SWELL_TOKEN", "swell_developer_1"), ("SOURCE_DATE_EPOCH", "1700000000")];
     let said = typed_with(&server.addr, &words, &vars).run().await;
     assert_eq!(said.exit, Exit::Done, "{}", said.err);
     let sent = server.seen_at("POST", "/v1/pipelines/shop/artifacts");
     assert_eq!(sent.len(), 2);
     assert_eq!(sent[1].body, json!(format!("{text}</out 1700000000>")));
-    assert_eq!(sent[1].query, format!("commit={commit}&file_bytes={}&ref=refs%2Fheads%2Fmain", text.len()));
+    assert_eq!(
+        sent[1].query,
+        format!("commit={commit}&file_bytes={}&ref=refs%2Fheads%2Fmain", text.len())
+    );
 }
 
 #[tokio::test]
 async fn digest_prefix_must_be_unique() {
     let digest = |digits: &str| format!("sha256:{}", digits.repeat(32));
     let listed = move |found: &[&str]| {
-        let items: Vec<_> = found.iter().map(|digits| json!({ "digest": digest(digits) })).collect();
+        let items: Vec<_> =
+            found.iter().map(|digits| json!({ "digest": digest(digits) })).collect();
         Reply::Json(200, json!({ "items": items }))
     };
     let server = Fake::start(move |seen| match seen.query.as_str() {
@@ -310,7 +385,9 @@ async fn digest_prefix_must_be_unique() {
     let said = typed(&server.addr, &["artifact", "show", "ABAB"]).run().await;
     assert_eq!(said.exit, Exit::Done, "{}", said.err);
     assert!(said.out.contains(&"ab".repeat(32)));
-    for (word, code) in [("a", "usage"), ("acac", "ambiguous"), ("ffff", "not_found"), ("zzzz", "usage")] {
+    for (word, code) in
+        [("a", "usage"), ("acac", "ambiguous"), ("ffff", "not_found"), ("zzzz", "usage")]
+    {
         let said = typed(&server.addr, &["artifact", "show", word]).run().await;
         assert!(said.err.contains(code) && said.exit == Exit::Usage, "{word}: {}", said.err);
     }
@@ -319,10 +396,13 @@ async fn digest_prefix_must_be_unique() {
 #[tokio::test]
 async fn list_is_whole_or_says_that_it_is_not() {
     let server = Fake::start(|seen| {
-        let number = |name: &str| seen.query.split('&').find_map(|pair| pair.strip_prefix(name)?.parse::<usize>().ok());
+        let number = |name: &str| {
+            seen.query.split('&').find_map(|pair| pair.strip_prefix(name)?.parse::<usize>().ok())
+        };
         let first = number("cursor=").unwrap_or(0);
         let end = (first + number("limit=").unwrap()).min(2000);
-        let items: Vec<_> = (first..end).map(|index| json!({ "name": format!("n{index}") })).collect();
+        let items: Vec<_> =
+            (first..end).map(|index| json!({ "name": format!("n{index}") })).collect();
         Reply::Json(200, json!({ "items": items, "next": (end < 2000).then(|| end.to_string()) }))
     })
     .await;
@@ -336,8 +416,18 @@ async fn list_is_whole_or_says_that_it_is_not() {
     ];
     for (words, listed) in lists {
         let said = typed(&server.addr, &[words, &["--json"]].concat()).run().await;
-        assert_eq!(said.json()["items"].as_array().map(Vec::len), Some(listed), "{words:?}: {}", said.err);
-        assert_eq!(said.err.contains(&format!("only the first {listed} are listed")), listed < 2000, "{words:?}: {}", said.err);
+        assert_eq!(
+            said.json()["items"].as_array().map(Vec::len),
+            Some(listed),
+            "{words:?}: {}",
+            said.err
+        );
+        assert_eq!(
+            said.err.contains(&format!("only the first {listed} are listed")),
+            listed < 2000,
+            "{words:?}: {}",
+            said.err
+        );
     }
 }
 
@@ -345,7 +435,11 @@ async fn list_is_whole_or_says_that_it_is_not() {
 async fn list_that_never_ends_fails() {
     let server = Fake::start(|_| Reply::Json(200, json!({ "items": [], "next": "again" }))).await;
     let said = typed(&server.addr, &["pipeline", "ls"]).run().await;
-    assert!(said.err.contains("the list /v1/pipelines does not end after 1000 pages"), "{}", said.err);
+    assert!(
+        said.err.contains("the list /v1/pipelines does not end after 1000 pages"),
+        "{}",
+        said.err
+    );
 }
 
 #[tokio::test]
@@ -355,20 +449,31 @@ async fn events_beyond_one_page_are_listed_once_and_up_to_the_newest() {
             return Reply::Json(200, json!({ "last_event": "1200.0" }));
         }
         let number = |name: &str| -> Option<u64> {
-            seen.query.split('&').find_map(|pair| pair.strip_prefix(name))?.trim_end_matches(".0").parse().ok()
+            seen.query
+                .split('&')
+                .find_map(|pair| pair.strip_prefix(name))?
+                .trim_end_matches(".0")
+                .parse()
+                .ok()
         };
         let before = number("after=").xor(number("cursor=")).unwrap();
         let last = (before + number("limit=").unwrap()).min(1200);
-        let items: Vec<_> = (before + 1..=last).map(|index| json!({ "seq": format!("{index}.0") })).collect();
-        Reply::Json(200, json!({ "items": items, "next": (last < 1200).then(|| format!("{last}.0")) }))
+        let items: Vec<_> =
+            (before + 1..=last).map(|index| json!({ "seq": format!("{index}.0") })).collect();
+        Reply::Json(
+            200,
+            json!({ "items": items, "next": (last < 1200).then(|| format!("{last}.0")) }),
+        )
     })
     .await;
-    for (words, first) in
-        [(&["events", "-n", "1100", "--json"][..], 101), (&["events", "-n", "1100", "--json", "--after", "7.0"], 8)]
-    {
+    for (words, first) in [
+        (&["events", "-n", "1100", "--json"][..], 101),
+        (&["events", "-n", "1100", "--json", "--after", "7.0"], 8),
+    ] {
         let said = typed(&server.addr, words).run().await;
-        let expected: Vec<_> =
-            (first..first + 1100).map(|index| complete("EventView", json!({ "seq": format!("{index}.0") }))).collect();
+        let expected: Vec<_> = (first..first + 1100)
+            .map(|index| complete("EventView", json!({ "seq": format!("{index}.0") })))
+            .collect();
         assert_eq!(said.json()["items"], json!(expected), "{words:?}");
     }
 }
@@ -376,7 +481,10 @@ async fn events_beyond_one_page_are_listed_once_and_up_to_the_newest() {
 #[tokio::test]
 async fn repository_with_more_refs_than_are_shown_says_how_many() {
     let refs = json!([{ "name": "refs/heads/main", "commit": "0123456789012345" }]);
-    let server = Fake::start(move |_| Reply::Json(200, json!({ "name": "shop", "ref_count": 1500, "refs": refs }))).await;
+    let server = Fake::start(move |_| {
+        Reply::Json(200, json!({ "name": "shop", "ref_count": 1500, "refs": refs }))
+    })
+    .await;
     let said = typed(&server.addr, &["repo", "show", "shop"]).run().await;
     assert!(said.out.contains("and 1499 more"), "{}{}", said.out, said.err);
 }

@@ -1,4 +1,5 @@
-//! `swell status` on the answer of `/v1/overview`: its limits, the things that need attention, and `--watch`.
+//! `swell status` on the answer of `/v1/overview`: its limits, the things that need attention, and
+//! `--watch`.
 
 use serde_json::{Value, json};
 
@@ -25,7 +26,8 @@ async fn attention_is_printed_unless_the_rest_says_it() {
         item("rolled-back", "mail", Some("r6"), "mail@2 was rolled back in production"),
         { "kind": "build-failed", "pipeline": "shop", "build": "b9", "summary": "The last build failed", "detail": "exit 2" },
     ]);
-    let answer = overview(&deployments, json!({ "attention": attention, "rollouts": [{ "id": "r7" }] }));
+    let answer =
+        overview(&deployments, json!({ "attention": attention, "rollouts": [{ "id": "r7" }] }));
     let server = answering(vec![("/v1/overview", answer)]).await;
     let said = typed(&server.addr, &["status"]).run().await;
     assert!(!said.out.contains("repeated"), "{}", said.out);
@@ -36,29 +38,48 @@ async fn attention_is_printed_unless_the_rest_says_it() {
     ] {
         assert!(said.out.contains(expected), "{expected}: {}", said.out);
     }
-    assert_eq!(typed(&server.addr, &["status", "--json"]).run().await.json()["attention"], attention);
+    assert_eq!(
+        typed(&server.addr, &["status", "--json"]).run().await.json()["attention"],
+        attention
+    );
 }
 
 #[tokio::test]
 async fn overview_is_ordered_by_environment_and_says_how_to_find_other_pipelines() {
-    let deployments =
-        json!([{ "pipeline": "blog", "environment": "staging" }, { "pipeline": "shop", "environment": "production" }]);
-    let answer = overview(&deployments, json!({ "next": "shop", "pipeline_count": 2000, "build_count": 51 }));
+    let deployments = json!([{ "pipeline": "blog", "environment": "staging" }, { "pipeline": "shop", "environment": "production" }]);
+    let answer = overview(
+        &deployments,
+        json!({ "next": "shop", "pipeline_count": 2000, "build_count": 51 }),
+    );
     let server = answering(vec![("/v1/overview", answer)]).await;
     let said = typed(&server.addr, &["status", "--search", "o"]).run().await;
-    assert!(said.out.contains("only the first 2 of 2000 pipelines are listed; find others with --search TEXT"), "{said:?}");
+    assert!(
+        said.out.contains(
+            "only the first 2 of 2000 pipelines are listed; find others with --search TEXT"
+        ),
+        "{said:?}"
+    );
     let json = typed(&server.addr, &["status", "shop", "--json"]).run().await.json();
-    assert_eq!((&json["deployments"][0]["pipeline"], &json["deployments"][1]["pipeline"]), (&json!("shop"), &json!("blog")));
+    assert_eq!(
+        (&json["deployments"][0]["pipeline"], &json["deployments"][1]["pipeline"]),
+        (&json!("shop"), &json!("blog"))
+    );
     assert_eq!((&json["more_pipelines"], &json["more_builds"]), (&json!(true), &json!(true)));
-    let queries: Vec<String> = server.seen_at("GET", "/v1/overview").into_iter().map(|seen| seen.query).collect();
+    let queries: Vec<String> =
+        server.seen_at("GET", "/v1/overview").into_iter().map(|seen| seen.query).collect();
     assert_eq!(queries, ["limit=500&search=o", "limit=500&pipeline=shop"]);
 }
 
 #[tokio::test]
 async fn overview_has_all_open_rollouts() {
-    let open: Vec<Value> = (0..60).map(|number| json!({ "id": format!("r{number}"), "pipeline": "shop" })).collect();
-    let answer = overview(&json!([{ "pipeline": "shop" }]), json!({ "rollouts": open[..50], "rollout_count": 60 }));
-    let server = answering(vec![("/v1/overview", answer), ("/v1/rollouts", json!({ "items": open }))]).await;
+    let open: Vec<Value> =
+        (0..60).map(|number| json!({ "id": format!("r{number}"), "pipeline": "shop" })).collect();
+    let answer = overview(
+        &json!([{ "pipeline": "shop" }]),
+        json!({ "rollouts": open[..50], "rollout_count": 60 }),
+    );
+    let server =
+        answering(vec![("/v1/overview", answer), ("/v1/rollouts", json!({ "items": open }))]).await;
     let said = typed(&server.addr, &["status", "--json"]).run().await;
     assert_eq!(said.json()["rollouts"].as_array().map(Vec::len), Some(60));
 }

@@ -9,7 +9,8 @@ use crate::Exit;
 
 fn arms(mut traffic: Value) -> Value {
     traffic["new"] = json!({ "release": "shop@5", "requests": 23, "errors": 11, "p50_ms": 51.2, "p99_ms": 180.4 });
-    traffic["old"] = json!({ "release": "shop@4", "requests": 410, "errors": 0, "p50_ms": 4.2, "p99_ms": 62.0 });
+    traffic["old"] =
+        json!({ "release": "shop@4", "requests": 410, "errors": 0, "p50_ms": 4.2, "p99_ms": 62.0 });
     traffic
 }
 
@@ -21,14 +22,14 @@ fn baking() -> Value {
     json!({ "id": "r7", "release": "shop@5", "state": "canary-check", "gate": { "gate": "bake" }, "traffic": arms(trial()) })
 }
 
-const FIGURES: &str =
-    "r7 at 5% of the traffic, shop@5: 23 requests, 11 failed (48%), p99 180 ms; shop@4: 410 requests, 0 failed, p99 62 ms\n";
+const FIGURES: &str = "r7 at 5% of the traffic, shop@5: 23 requests, 11 failed (48%), p99 180 ms; shop@4: 410 requests, 0 failed, p99 62 ms\n";
 
 #[tokio::test]
 async fn followed_bake_is_polled_without_events_and_logs_its_figures_seldom() {
     let server = answering(vec![("/v1/rollouts/r7", baking())]).await;
     let running = typed(&server.addr, &["status", "r7", "--watch"]).pace(|pace| {
-        (pace.poll_every, pace.heartbeat_every) = (Duration::from_secs(3600), Duration::from_secs(3600));
+        (pace.poll_every, pace.heartbeat_every) =
+            (Duration::from_secs(3600), Duration::from_secs(3600));
     });
     let context = running.context.clone();
     let end = tokio::spawn(running.run());
@@ -41,7 +42,8 @@ async fn followed_bake_is_polled_without_events_and_logs_its_figures_seldom() {
 #[tokio::test]
 async fn result_says_what_was_not_judged_and_that_traffic_is_back() {
     let deployed = json!({ "id": "r7", "state": "deployed", "ended": true, "not_judged": "shop@5 was not judged in its bake" });
-    let back = json!({ "id": "r8", "release": "shop@4", "state": "blocked", "traffic_returned": true });
+    let back =
+        json!({ "id": "r8", "release": "shop@4", "state": "blocked", "traffic_returned": true });
     let server = answering(vec![("/v1/rollouts", deployed), ("/v1/rollbacks", back)]).await;
     let said = typed(&server.addr, &["deploy", "shop"]).run().await;
     assert!(said.out.ends_with("\nshop@5 was not judged in its bake\n"), "{said:?}");
@@ -59,9 +61,15 @@ async fn status_shows_requests_the_canary_and_the_warm_release() {
             "health": { "state": "degraded", "summary": "it fails its users", "hint": "run `swell rollback`" },
         },
     ] });
-    let server = answering(vec![("/v1/overview", overview(&deployments["items"], json!({ "rollouts": [baking()] })))]).await;
+    let server = answering(vec![(
+        "/v1/overview",
+        overview(&deployments["items"], json!({ "rollouts": [baking()] })),
+    )])
+    .await;
     let said = typed(&server.addr, &["status"]).run().await;
-    for expected in ["471      52%", "blog@2 stays warm for 9m", FIGURES, "hint: run `swell rollback`"] {
+    for expected in
+        ["471      52%", "blog@2 stays warm for 9m", FIGURES, "hint: run `swell rollback`"]
+    {
         assert!(said.out.contains(expected), "{expected}: {}", said.out);
     }
 }
@@ -69,8 +77,7 @@ async fn status_shows_requests_the_canary_and_the_warm_release() {
 #[tokio::test]
 async fn why_shows_both_releases_and_says_the_cause_once() {
     let cause = "shop@5 failed 11 of 23 requests (48%), and shop@4 failed 0 of 410";
-    let verdict =
-        json!({ "wave": 1, "gate": "analysis", "verdict": "fail", "evidence": cause, "traffic": arms(json!({ "share": 5.0 })) });
+    let verdict = json!({ "wave": 1, "gate": "analysis", "verdict": "fail", "evidence": cause, "traffic": arms(json!({ "share": 5.0 })) });
     let why = json!({
         "id": "r7", "summary": format!("r7 is rolled-back: {cause}"), "hint": "read its logs",
         "rollout": { "id": "r7", "state": "rolled-back", "why": cause, "verdicts": [verdict] },
@@ -111,8 +118,17 @@ async fn why_says_a_failure_its_hint_and_its_output_once() {
 async fn preview_finds_the_rollout_of_a_pipeline_and_prints_its_header() {
     let deployments = json!({ "items": [{ "environment": "production", "rollout": "r7" }, { "environment": "staging" }] });
     let preview = json!({ "header": "x-swell-preview", "token": "0a1b" });
-    let server = answering(vec![("/v1/deployments", deployments), ("/v1/rollouts/r7/preview", preview)]).await;
+    let server =
+        answering(vec![("/v1/deployments", deployments), ("/v1/rollouts/r7/preview", preview)])
+            .await;
     let said = typed(&server.addr, &["preview", "shop"]).run().await;
-    assert!(said.out.starts_with("x-swell-preview: 0a1b\n") && said.out.contains("curl -H 'x-swell-preview: 0a1b'"), "{said:?}");
-    assert_eq!(typed(&server.addr, &["preview", "shop", "--env", "staging"]).run().await.exit, Exit::Conflict);
+    assert!(
+        said.out.starts_with("x-swell-preview: 0a1b\n")
+            && said.out.contains("curl -H 'x-swell-preview: 0a1b'"),
+        "{said:?}"
+    );
+    assert_eq!(
+        typed(&server.addr, &["preview", "shop", "--env", "staging"]).run().await.exit,
+        Exit::Conflict
+    );
 }

@@ -9,7 +9,8 @@ use crate::{Cli, Exit, help, parse};
 /// Every command without subcommands, as it is typed, such as `pipeline ls`.
 pub fn leaves() -> BTreeSet<String> {
     fn walk(command: &clap::Command, path: &str, found: &mut BTreeSet<String>) {
-        let below: Vec<_> = command.get_subcommands().filter(|below| below.get_name() != "help").collect();
+        let below: Vec<_> =
+            command.get_subcommands().filter(|below| below.get_name() != "help").collect();
         if below.is_empty() {
             found.insert(path.trim().to_owned());
         }
@@ -35,14 +36,28 @@ fn every_command_takes_json_and_documents_itself_and_its_arguments() {
         for word in leaf.split(' ') {
             at = at.find_subcommand(word).unwrap();
         }
-        assert!(at.get_arguments().any(|argument| argument.get_long() == Some("json")), "{leaf} does not take --json");
+        assert!(
+            at.get_arguments().any(|argument| argument.get_long() == Some("json")),
+            "{leaf} does not take --json"
+        );
         let about = at.get_about().map(ToString::to_string).unwrap_or_default();
         let verb = about.split(' ').next().unwrap_or_default();
-        assert!(verb.ends_with('s') && !about.ends_with('.'), "{leaf}: `{about}` does not say what it does");
+        assert!(
+            verb.ends_with('s') && !about.ends_with('.'),
+            "{leaf}: `{about}` does not say what it does"
+        );
         for argument in at.get_arguments().filter(|argument| !argument.is_hide_set()) {
             let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
-            assert!(help.split(' ').count() > 1, "{leaf} {}: `{help}` does not say what it is", argument.get_id());
-            assert!(!help.ends_with('.') && help.starts_with(char::is_uppercase), "{leaf} {}: `{help}`", argument.get_id());
+            assert!(
+                help.split(' ').count() > 1,
+                "{leaf} {}: `{help}` does not say what it is",
+                argument.get_id()
+            );
+            assert!(
+                !help.ends_with('.') && help.starts_with(char::is_uppercase),
+                "{leaf} {}: `{help}`",
+                argument.get_id()
+            );
         }
     }
 }
@@ -57,16 +72,25 @@ fn mistyped_command_is_refused_with_suggestion() {
 
 #[test]
 fn agent_with_url_as_server_is_refused_with_form_to_write() {
-    let error = Cli::command().try_get_matches_from(["swell", "agent", "--server", "http://10.0.0.1:7400"]).unwrap_err();
-    assert!(error.to_string().contains("write HOST:PORT, such as 10.0.0.1:7400, without http://"), "{error}");
+    let error = Cli::command()
+        .try_get_matches_from(["swell", "agent", "--server", "http://10.0.0.1:7400"])
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("write HOST:PORT, such as 10.0.0.1:7400, without http://"),
+        "{error}"
+    );
 }
 
 #[test]
 fn every_visible_command_is_in_exactly_one_group() {
     let tree = Cli::command();
-    let mut visible: Vec<&str> =
-        tree.get_subcommands().filter(|below| !below.is_hide_set()).map(clap::Command::get_name).collect();
-    let mut grouped: Vec<&str> = help::GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+    let mut visible: Vec<&str> = tree
+        .get_subcommands()
+        .filter(|below| !below.is_hide_set())
+        .map(clap::Command::get_name)
+        .collect();
+    let mut grouped: Vec<&str> =
+        help::GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
     visible.sort_unstable();
     grouped.sort_unstable();
     assert_eq!(grouped, visible, "name each command once in `GROUPS` of src/cli/src/help.rs");
@@ -99,14 +123,22 @@ fn short_help_matches_snapshot() {
 #[test]
 fn long_help_describes_each_command_below_the_title_of_its_group() {
     let tree = Cli::command();
-    let shown = help::grouped(Cli::command()).try_get_matches_from(["swell", "--help"]).unwrap_err().to_string();
+    let shown = help::grouped(Cli::command())
+        .try_get_matches_from(["swell", "--help"])
+        .unwrap_err()
+        .to_string();
     // Where lines break depends on the terminal.
     let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
     for (title, names) in help::GROUPS {
-        let line = |name: &&str| format!(" {name} {}", tree.find_subcommand(name).unwrap().get_about().unwrap());
+        let line = |name: &&str| {
+            format!(" {name} {}", tree.find_subcommand(name).unwrap().get_about().unwrap())
+        };
         let section = format!("{title}:{}", names.iter().map(line).collect::<String>());
         assert!(words.contains(&section), "{section}\n\n{shown}");
     }
-    assert!(words.contains("Global options: --json Print") && words.contains("Exit codes: 0 done"), "{shown}");
+    assert!(
+        words.contains("Global options: --json Print") && words.contains("Exit codes: 0 done"),
+        "{shown}"
+    );
     assert!(!words.contains("git-credential"), "{shown}");
 }

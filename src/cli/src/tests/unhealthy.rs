@@ -20,7 +20,8 @@ pub async fn answering(answers: Vec<(&'static str, Value)>) -> Fake {
 
 #[tokio::test]
 async fn forced_promotion_fails_while_its_targets_are_not_healthy() {
-    let recovered = json!({ "total": 2, "versions": [{ "release": "shop@12", "targets": 2, "healthy": 2 }] });
+    let recovered =
+        json!({ "total": 2, "versions": [{ "release": "shop@12", "targets": 2, "healthy": 2 }] });
     let cases = [
         ("overridden", json!({ "changing": 2 }), Value::Null, Exit::Failed),
         ("overridden", json!({ "changing": 2 }), recovered, Exit::Done),
@@ -33,8 +34,14 @@ async fn forced_promotion_fails_while_its_targets_are_not_healthy() {
             "id": "r7", "release": "shop@12", "state": "deployed", "ended": true, "total": 2, "counts": counts, "health": health,
             "verdicts": [{ "gate": "convergence", "verdict": verdict }],
         });
-        let server = answering(vec![("/v1/rollouts/r7", rollout.clone()), ("/v1/rollouts/r7/promote", rollout)]).await;
-        for words in [&["status", "r7", "--watch"][..], &["promote", "r7", "--force", "--why", "urgent"]] {
+        let server = answering(vec![
+            ("/v1/rollouts/r7", rollout.clone()),
+            ("/v1/rollouts/r7/promote", rollout),
+        ])
+        .await;
+        for words in
+            [&["status", "r7", "--watch"][..], &["promote", "r7", "--force", "--why", "urgent"]]
+        {
             let said = typed(&server.addr, words).run().await;
             assert_eq!(said.exit, exit, "{words:?} {verdict}: {said:?}");
         }
@@ -47,8 +54,11 @@ async fn failed_first_deploy_is_named_with_its_rollout() {
         "environment": "production", "pipeline": "shop", "health": { "state": "stopped", "summary": "0 of 0 targets healthy" },
         "history": [{ "release": "shop@1", "rollout": "r7", "end": "rolled-back" }],
     }] });
-    let server =
-        answering(vec![("/v1/overview", overview(&deployments["items"], json!({}))), ("/v1/deployments", deployments)]).await;
+    let server = answering(vec![
+        ("/v1/overview", overview(&deployments["items"], json!({}))),
+        ("/v1/deployments", deployments),
+    ])
+    .await;
     let expected = "shop does not run in production: its first deploy, of shop@1, did not succeed\n  details: swell why r7\n";
     for words in [&["status"][..], &["why", "shop"]] {
         let said = typed(&server.addr, words).run().await;
@@ -56,7 +66,11 @@ async fn failed_first_deploy_is_named_with_its_rollout() {
     }
     let said = typed(&server.addr, &["doctor"]).run().await;
     assert_eq!(said.exit, Exit::Failed);
-    assert!(said.out.contains("services: shop does not run in production") && said.out.contains("`swell why r7`"), "{said:?}");
+    assert!(
+        said.out.contains("services: shop does not run in production")
+            && said.out.contains("`swell why r7`"),
+        "{said:?}"
+    );
 }
 
 #[tokio::test]
@@ -77,7 +91,11 @@ async fn skipped_automatic_deploy_is_shown_until_its_release_is_deployed() {
         for command in ["status", "why"] {
             for id in ["shop", "b3", "shop@12"] {
                 let said = typed(&server.addr, &[command, id]).run().await;
-                assert_eq!((said.exit, said.out.contains(expected)), (Exit::Done, is_shown), "{command} {id}: {said:?}");
+                assert_eq!(
+                    (said.exit, said.out.contains(expected)),
+                    (Exit::Done, is_shown),
+                    "{command} {id}: {said:?}"
+                );
             }
         }
         let mut asked = server.seen_at("GET", "/v1/events");
@@ -90,7 +108,8 @@ async fn skipped_automatic_deploy_is_shown_until_its_release_is_deployed() {
 #[tokio::test]
 async fn overview_names_the_release_that_a_rollback_leaves() {
     let deployments = json!([{ "pipeline": "shop", "stable": "shop@11", "rollout": "r7" }]);
-    let rest = json!({ "rollouts": [{ "id": "r7", "release": "shop@12", "state": "rolling-back" }] });
+    let rest =
+        json!({ "rollouts": [{ "id": "r7", "release": "shop@12", "state": "rolling-back" }] });
     let server = answering(vec![("/v1/overview", overview(&deployments, rest))]).await;
     let said = typed(&server.addr, &["status"]).run().await;
     assert!(said.out.contains("r7 rolling-back from shop@12"), "{said:?}");
@@ -98,11 +117,19 @@ async fn overview_names_the_release_that_a_rollback_leaves() {
 
 #[tokio::test]
 async fn overview_says_who_froze_an_environment_and_why() {
-    let frozen = json!({ "name": "production", "frozen": { "by": "admin:ada", "why": "holidays" } });
-    let server =
-        answering(vec![("/v1/overview", json!({ "environments": [{ "name": "staging", "frozen": null }, frozen] }))]).await;
+    let frozen =
+        json!({ "name": "production", "frozen": { "by": "admin:ada", "why": "holidays" } });
+    let server = answering(vec![(
+        "/v1/overview",
+        json!({ "environments": [{ "name": "staging", "frozen": null }, frozen] }),
+    )])
+    .await;
     let said = typed(&server.addr, &["status"]).run().await;
-    assert!(said.out.contains("production is frozen by admin:ada: holidays") && !said.out.contains("staging"), "{said:?}");
+    assert!(
+        said.out.contains("production is frozen by admin:ada: holidays")
+            && !said.out.contains("staging"),
+        "{said:?}"
+    );
 }
 
 #[tokio::test]
@@ -117,7 +144,8 @@ async fn name_in_place_of_an_id_is_answered_with_where_to_find_the_id() {
 
 #[tokio::test]
 async fn events_of_a_release_are_searched_only_from_its_build_on() {
-    let server = answering(vec![("/v1/releases/shop@12", json!({ "id": "shop@12", "build": "b3" }))]).await;
+    let server =
+        answering(vec![("/v1/releases/shop@12", json!({ "id": "shop@12", "build": "b3" }))]).await;
     typed(&server.addr, &["status", "shop@12"]).run().await;
     let asked = server.seen_at("GET", "/v1/events");
     let of_release = asked.iter().find(|seen| seen.query.contains("subject=release")).unwrap();
@@ -132,8 +160,12 @@ async fn search_of_a_long_history_ends_and_says_what_it_left_out() {
     })
     .await;
     let said = typed(&server.addr, &["history", "--env", "production"]).run().await;
-    assert!(said.exit == Exit::Done && said.err.contains("older entries were not searched"), "{said:?}");
+    assert!(
+        said.exit == Exit::Done && said.err.contains("older entries were not searched"),
+        "{said:?}"
+    );
     assert_eq!(server.seen_at("GET", "/v1/rollouts").len(), 40);
-    let said = typed(&server.addr, &["events", "--subject", "runner/", "--after", "0.0"]).run().await;
+    let said =
+        typed(&server.addr, &["events", "--subject", "runner/", "--after", "0.0"]).run().await;
     assert!(said.exit == Exit::Done && said.err.contains("--after 7.0"), "{said:?}");
 }

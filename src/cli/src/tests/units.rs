@@ -11,12 +11,22 @@ fn systemd_units_start_existing_roles_and_pass_verification() {
     let folder = tempfile::tempdir().unwrap();
     for role in ["server", "agent", "gateway"] {
         let name = format!("swell-{role}.service");
-        let unit =
-            fs::read_to_string(Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../config/systemd").join(&name))
-                .unwrap();
+        let unit = fs::read_to_string(
+            Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap())
+                .join("../../config/systemd")
+                .join(&name),
+        )
+        .unwrap();
         let typed = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/")).unwrap();
-        assert!(typed.starts_with(&format!("swell {role}")) && Cli::try_parse_from(typed.split(' ')).is_ok(), "{typed}");
-        assert!(unit.contains(&format!("\nStateDirectory=swell/{role}\n")), "{name} must make the folder that is the default");
+        assert!(
+            typed.starts_with(&format!("swell {role}"))
+                && Cli::try_parse_from(typed.split(' ')).is_ok(),
+            "{typed}"
+        );
+        assert!(
+            unit.contains(&format!("\nStateDirectory=swell/{role}\n")),
+            "{name} must make the folder that is the default"
+        );
         // The program need not be installed for its unit to be checked.
         let path = folder.path().join(&name);
         fs::write(&path, unit.replace("/usr/bin/swell", "/bin/true")).unwrap();
@@ -27,7 +37,10 @@ fn systemd_units_start_existing_roles_and_pass_verification() {
                 assert!(output.status.success() && !ours, "systemd-analyze verify {name}: {said}");
             }
             Err(error) => {
-                assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: systemd-analyze: {error}");
+                assert!(
+                    std::env::var_os("CI").is_none(),
+                    "in CI nothing is skipped: systemd-analyze: {error}"
+                );
                 eprintln!("SKIPPED: what systemd says of {name}: systemd-analyze: {error}");
             }
         }

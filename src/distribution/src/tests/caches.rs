@@ -9,10 +9,14 @@ use swell_model::{
 };
 
 async fn cache(server: &Source, pieces: usize) -> Node {
-    Node::start_with(9, &[server], |options| options.cache = Some(ByteSize((pieces * PIECE) as u64))).await
+    Node::start_with(9, &[server], |options| {
+        options.cache = Some(ByteSize((pieces * PIECE) as u64))
+    })
+    .await
 }
 
-/// Fetches `content` on a new target with `cache`, and returns its bytes from the cache and from the servers.
+/// Fetches `content` on a new target with `cache`, and returns its bytes from the cache and from
+/// the servers.
 async fn fetch(content: &Content, server: &Source, cache: &Peer) -> (u64, u64) {
     let node = Node::start(0, &[server]).await;
     node.distributor.set_plan(content.plan(FetchRole::Direct, &[], &[cache]));
@@ -26,7 +30,10 @@ async fn cache_pulls_each_piece_once_for_all_and_again_only_if_it_is_damaged() {
     let content = Content::new(4);
     let (server, all_cached) = (Source::honest(&[&content]), (content.manifest.size, 0));
     let cache = cache(&server, 4).await;
-    assert_eq!(join_all((0..4).map(|_| fetch(&content, &server, &cache.peer))).await, [all_cached; 4]);
+    assert_eq!(
+        join_all((0..4).map(|_| fetch(&content, &server, &cache.peer))).await,
+        [all_cached; 4]
+    );
     assert_eq!(server.requests(), 4);
 
     damage(&cache.file("cache", &content));
@@ -39,8 +46,16 @@ async fn cache_serves_only_those_whom_the_servers_permit() {
     let server = Source::honest(&[&content]);
     let cache = cache(&server, 4).await;
     fetch(&content, &server, &cache.peer).await;
-    let stranger = Node::start_with(1, &[&server], |options| options.name = "stranger".parse().unwrap()).await;
-    assert_eq!(stranger.ask(&cache.peer, &format!("/cache/{}/pieces/0", content.manifest.digest)).await.unwrap().0, 403);
+    let stranger =
+        Node::start_with(1, &[&server], |options| options.name = "stranger".parse().unwrap()).await;
+    assert_eq!(
+        stranger
+            .ask(&cache.peer, &format!("/cache/{}/pieces/0", content.manifest.digest))
+            .await
+            .unwrap()
+            .0,
+        403
+    );
 }
 
 #[tokio::test]
@@ -53,7 +68,10 @@ async fn full_cache_keeps_the_artifact_in_use_and_gives_up_one_that_is_not() {
 
     let folder = before.folder.clone();
     drop(before);
-    let restarted = Node::start_in(folder, 9, &[&server], |options| options.cache = Some(ByteSize(4 * PIECE as u64))).await;
+    let restarted = Node::start_in(folder, 9, &[&server], |options| {
+        options.cache = Some(ByteSize(4 * PIECE as u64))
+    })
+    .await;
     assert_eq!(fetch(&second, &server, &restarted.peer).await.1, 0);
     assert!(!restarted.file("cache", &first).exists());
 }
@@ -61,8 +79,14 @@ async fn full_cache_keeps_the_artifact_in_use_and_gives_up_one_that_is_not() {
 #[tokio::test]
 async fn servers_take_the_place_of_a_cache_that_lies_or_is_dead() {
     let content = Content::new(6);
-    let (server, (liar, listed)) = (Source::honest(&[&content]), Source::peer(7, &content, Reply::Wrong));
-    let dead = Peer { target: 8, name: "web-8".parse().unwrap(), address: free_address(), ..listed.clone() };
+    let (server, (liar, listed)) =
+        (Source::honest(&[&content]), Source::peer(7, &content, Reply::Wrong));
+    let dead = Peer {
+        target: 8,
+        name: "web-8".parse().unwrap(),
+        address: free_address(),
+        ..listed.clone()
+    };
     let node = Node::start(0, &[&server]).await;
     node.distributor.set_plan(content.plan(FetchRole::Seed, &[], &[&listed, &dead]));
     node.obtain(&content).await.unwrap();

@@ -1,4 +1,5 @@
-//! Real distributors on loopback, with servers, neighbors and caches that are honest, broken or hostile.
+//! Real distributors on loopback, with servers, neighbors and caches that are honest, broken or
+//! hostile.
 
 mod caches;
 mod neighbors;

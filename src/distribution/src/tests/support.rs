@@ -11,7 +11,10 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
-use hyper::{Request, Response, StatusCode, body::Frame, body::Incoming, server::conn::http1, service::service_fn};
+use hyper::{
+    Request, Response, StatusCode, body::Frame, body::Incoming, server::conn::http1,
+    service::service_fn,
+};
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpSocket, task::JoinSet, time::timeout};
 use tokio_rustls::TlsAcceptor;
@@ -25,7 +28,9 @@ use swell_artifacts::{
 };
 use swell_model::{
     digest::Digest,
-    distribution::{ArtifactRef, DistributionPlan, FetchReport, FetchRole, Peer, PlannedArtifact, Swarm},
+    distribution::{
+        ArtifactRef, DistributionPlan, FetchReport, FetchRole, Peer, PlannedArtifact, Swarm,
+    },
     ids::RolloutId,
     units::{ByteSize, Timestamp},
 };
@@ -57,26 +62,50 @@ impl Content {
         fastrand::fill(&mut bytes);
         let mut hasher = ContentHasher::new(bytes.len() as u64);
         hasher.update(&bytes).unwrap();
-        let swell_artifacts::pieces::Content { digest, size, piece_length, pieces } = hasher.finish();
-        let packed = Packed { digest, size, piece_length, pieces, unpacked_digest: digest, unpacked_size: size, files: 1 };
-        let (pipeline, commit, created_at) = ("shop".parse().unwrap(), "0".repeat(40), Timestamp(0));
-        let origin = Origin { pipeline, build: None, commit, git_ref: None, created_at, host_fingerprint: None };
+        let swell_artifacts::pieces::Content { digest, size, piece_length, pieces } =
+            hasher.finish();
+        let packed = Packed {
+            digest,
+            size,
+            piece_length,
+            pieces,
+            unpacked_digest: digest,
+            unpacked_size: size,
+            files: 1,
+        };
+        let (pipeline, commit, created_at) =
+            ("shop".parse().unwrap(), "0".repeat(40), Timestamp(0));
+        let origin = Origin {
+            pipeline,
+            build: None,
+            commit,
+            git_ref: None,
+            created_at,
+            host_fingerprint: None,
+        };
         Self { bytes: bytes.into(), manifest: Manifest::new(packed, origin) }
     }
 
     pub fn artifact(&self) -> ArtifactRef {
-        let (size, manifest) = (ByteSize(self.manifest.size), Digest::of(&self.manifest.to_bytes()));
+        let (size, manifest) =
+            (ByteSize(self.manifest.size), Digest::of(&self.manifest.to_bytes()));
         ArtifactRef { digest: self.manifest.digest, manifest, size, unpacked_size: size }
     }
 
     /// A plan with this artifact alone.
     pub fn plan(&self, role: FetchRole, neighbors: &[&Peer], caches: &[&Peer]) -> DistributionPlan {
-        let planned =
-            PlannedArtifact { rollout: RolloutId(1), pipeline: "shop".parse().unwrap(), artifact: self.artifact(), role };
+        let planned = PlannedArtifact {
+            rollout: RolloutId(1),
+            pipeline: "shop".parse().unwrap(),
+            artifact: self.artifact(),
+            role,
+        };
         let listed = |peers: &[&Peer]| peers.iter().copied().cloned().collect();
-        // However slow this machine is, no target gives up on its neighbors. A cache that fails is left at once.
+        // However slow this machine is, no target gives up on its neighbors. A cache that fails is
+        // left at once.
         let stall_spread_ms = if caches.is_empty() { u64::from(u32::MAX) } else { 0 };
-        let swarm = Swarm { neighbors: listed(neighbors), stall_spread_ms, artifacts: vec![planned] };
+        let swarm =
+            Swarm { neighbors: listed(neighbors), stall_spread_ms, artifacts: vec![planned] };
         DistributionPlan { caches: listed(caches), swarms: vec![swarm] }
     }
 }
@@ -112,34 +141,59 @@ impl Source {
     pub fn peer(target: u32, content: &Content, reply: Reply) -> (Self, Peer) {
         let key = PeerKey::open(tempfile::tempdir().unwrap().path()).unwrap();
         let source = Self::start(&[content], Some(&key), move |_, _| reply);
-        let peer = Peer { target, name: format!("web-{target}").parse().unwrap(), address: source.address, key: key.hash() };
+        let peer = Peer {
+            target,
+            name: format!("web-{target}").parse().unwrap(),
+            address: source.address,
+            key: key.hash(),
+        };
         (source, peer)
     }
 
-    /// `reply` gets the artifact, and the number of earlier requests for pieces. A reader named `stranger` is refused.
+    /// `reply` gets the artifact, and the number of earlier requests for pieces. A reader named
+    /// `stranger` is refused.
     pub fn start(
         contents: &[&Content],
         key: Option<&PeerKey>,
         reply: impl Fn(Digest, usize) -> Reply + Send + Sync + 'static,
     ) -> Self {
         let (address, asked) = (free_address(), Arc::<Mutex<Vec<_>>>::default());
-        let (contents, log): (Vec<Content>, _) = (contents.iter().copied().cloned().collect(), Arc::clone(&asked));
+        let (contents, log): (Vec<Content>, _) =
+            (contents.iter().copied().cloned().collect(), Arc::clone(&asked));
         let answer = Arc::new(move |request: Request<Incoming>| {
             let path = request.uri().path();
-            let content = contents.iter().find(|content| path.contains(&content.manifest.digest.hex()));
-            let Some(Content { bytes, manifest }) = content.filter(|_| !request.uri().to_string().contains("stranger")) else {
+            let content =
+                contents.iter().find(|content| path.contains(&content.manifest.digest.hex()));
+            let Some(Content { bytes, manifest }) =
+                content.filter(|_| !request.uri().to_string().contains("stranger"))
+            else {
                 return status(403);
             };
             let piece = match path.rsplit('/').next().unwrap() {
                 "manifest" => return whole(manifest.to_bytes().into()),
-                "pieces" => return halting(Bytes::from(vec![0xff; manifest.pieces.len().div_ceil(8)]), false),
+                "pieces" => {
+                    return halting(
+                        Bytes::from(vec![0xff; manifest.pieces.len().div_ceil(8)]),
+                        false,
+                    );
+                }
                 "content" => {
-                    request.headers()["range"].to_str().unwrap().split(['=', '-']).nth(1).unwrap().parse::<usize>().unwrap()
+                    request.headers()["range"]
+                        .to_str()
+                        .unwrap()
+                        .split(['=', '-'])
+                        .nth(1)
+                        .unwrap()
+                        .parse::<usize>()
+                        .unwrap()
                         / PIECE
                 }
                 number => number.parse().unwrap(),
             };
-            let (mut log, right) = (log.lock().unwrap(), bytes.slice(piece * PIECE..bytes.len().min((piece + 1) * PIECE)));
+            let (mut log, right) = (
+                log.lock().unwrap(),
+                bytes.slice(piece * PIECE..bytes.len().min((piece + 1) * PIECE)),
+            );
             log.push((manifest.digest, piece));
             match reply(manifest.digest, log.len() - 1) {
                 Reply::Right => whole(right),
@@ -149,16 +203,23 @@ impl Source {
                 Reply::Status(code) => status(code),
             }
         });
-        let (listener, tls) =
-            (swell_system::sockets::listen(address).unwrap(), key.map(|key| TlsAcceptor::from(Arc::new(key.server_config()))));
+        let (listener, tls) = (
+            swell_system::sockets::listen(address).unwrap(),
+            key.map(|key| TlsAcceptor::from(Arc::new(key.server_config()))),
+        );
         let task = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 let (answer, tls) = (Arc::clone(&answer), tls.clone());
                 connections.spawn(async move {
-                    let stream =
-                        if let Some(tls) = tls { Either::Left(tls.accept(stream).await.ok()?) } else { Either::Right(stream) };
-                    let service = service_fn(move |request| std::future::ready(Ok::<_, Infallible>(answer(request))));
+                    let stream = if let Some(tls) = tls {
+                        Either::Left(tls.accept(stream).await.ok()?)
+                    } else {
+                        Either::Right(stream)
+                    };
+                    let service = service_fn(move |request| {
+                        std::future::ready(Ok::<_, Infallible>(answer(request)))
+                    });
                     http1::Builder::new().serve_connection(TokioIo::new(stream), service).await.ok()
                 });
             }
@@ -187,11 +248,16 @@ fn status(code: u16) -> PeerResponse {
 fn halting(first: Bytes, breaks: bool) -> PeerResponse {
     let broken = breaks.then(|| Err(std::io::ErrorKind::ConnectionReset.into()));
     Response::new(
-        StreamBody::new(stream::iter([Ok(Frame::data(first))].into_iter().chain(broken)).chain(stream::pending())).boxed_unsync(),
+        StreamBody::new(
+            stream::iter([Ok(Frame::data(first))].into_iter().chain(broken))
+                .chain(stream::pending()),
+        )
+        .boxed_unsync(),
     )
 }
 
-/// An address that stays bound, so that no other test gets it. A listener with `SO_REUSEADDR` can have it all the same.
+/// An address that stays bound, so that no other test gets it. A listener with `SO_REUSEADDR` can
+/// have it all the same.
 pub fn free_address() -> SocketAddr {
     let socket = Box::leak(Box::new(TcpSocket::new_v4().unwrap()));
     socket.set_reuseaddr(true).unwrap();
@@ -213,7 +279,11 @@ impl Node {
         Self::start_with(target, servers, |_| ()).await
     }
 
-    pub async fn start_with(target: u32, servers: &[&Source], change: impl FnOnce(&mut Options)) -> Self {
+    pub async fn start_with(
+        target: u32,
+        servers: &[&Source],
+        change: impl FnOnce(&mut Options),
+    ) -> Self {
         Self::start_in(Arc::new(tempfile::tempdir().unwrap()), target, servers, change).await
     }
 
@@ -227,7 +297,11 @@ impl Node {
         let mut options = Options {
             name: format!("web-{target}").parse().unwrap(),
             key: key.clone(),
-            servers: Servers::local(servers.iter().map(|server| server.address.to_string()).collect(), "secret").unwrap(),
+            servers: Servers::local(
+                servers.iter().map(|server| server.address.to_string()).collect(),
+                "secret",
+            )
+            .unwrap(),
             data_dir: folder.path().to_owned(),
             reserve: ByteSize(0),
             listen: Some(address),
@@ -246,7 +320,8 @@ impl Node {
 
     /// Obtains `content`, and checks every byte of it.
     pub async fn obtain(&self, content: &Content) -> Result<(), Arc<FetchError>> {
-        let obtained = timeout(TIMEOUT, self.distributor.obtain(content.artifact())).await.unwrap()?;
+        let obtained =
+            timeout(TIMEOUT, self.distributor.obtain(content.artifact())).await.unwrap()?;
         assert!(fs::read(obtained.path()).unwrap() == content.bytes, "the archive has other bytes");
         Ok(())
     }
@@ -273,9 +348,13 @@ impl Node {
 
     /// Asks `other` for `path` with this node's key and name, and returns the status and the body.
     pub async fn ask(&self, other: &Peer, path: &str) -> reqwest::Result<(u16, Bytes)> {
-        let client =
-            reqwest::Client::builder().no_proxy().tls_backend_preconfigured(self.key.client_config(other.key)).build()?;
-        let request = client.get(format!("https://{}{path}", other.address)).header("swell-target", self.peer.name.as_str());
+        let client = reqwest::Client::builder()
+            .no_proxy()
+            .tls_backend_preconfigured(self.key.client_config(other.key))
+            .build()?;
+        let request = client
+            .get(format!("https://{}{path}", other.address))
+            .header("swell-target", self.peer.name.as_str());
         let answer = request.timeout(TIMEOUT).send().await?;
         Ok((answer.status().as_u16(), answer.bytes().await?))
     }
@@ -283,5 +362,10 @@ impl Node {
 
 /// Changes some bytes of the first piece in the file `path`.
 pub fn damage(path: &std::path::Path) {
-    std::os::unix::fs::FileExt::write_all_at(&fs::File::options().write(true).open(path).unwrap(), b"bit rot", 99).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(
+        &fs::File::options().write(true).open(path).unwrap(),
+        b"bit rot",
+        99,
+    )
+    .unwrap();
 }

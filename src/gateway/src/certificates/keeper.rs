@@ -1,4 +1,5 @@
-//! Keeps a gateway's certificates up to date: it reads their files, asks the servers, and saves the last good ones for a restart.
+//! Keeps a gateway's certificates up to date: it reads their files, asks the servers, and saves the
+//! last good ones for a restart.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -31,7 +32,8 @@ const FILE: &str = "certificates";
 const PEM_BYTES_MAX: u64 = 1 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A certificate is reported from so long before its end, or in the last quarter of its life if that is shorter.
+/// A certificate is reported from so long before its end, or in the last quarter of its life if
+/// that is shorter.
 const ENDS_SOON: Millis = Millis::from_secs(14 * 86_400);
 
 /// Where a certificate comes from. A file takes precedence, so it is the later one.
@@ -65,15 +67,26 @@ impl Keeper {
     /// When a file cannot be used and never could.
     pub fn open(config: &GatewayConfig, live: Arc<Certificates>) -> Result<Self, String> {
         let (files, data_dir) = (config.certificate_files.clone(), config.data_dir.clone());
-        let serves_any_host = config.listeners.iter().any(|listener| listener.tls && listener.service.is_some());
+        let serves_any_host =
+            config.listeners.iter().any(|listener| listener.tls && listener.service.is_some());
         let (good, thumbprints, problems) = Default::default();
-        let mut keeper = Self { live, files, data_dir, serves_any_host, good, thumbprints, problems, is_unsaved: false };
+        let mut keeper = Self {
+            live,
+            files,
+            data_dir,
+            serves_any_host,
+            good,
+            thumbprints,
+            problems,
+            is_unsaved: false,
+        };
         let saved = keeper
             .load()
             .inspect_err(|error| tracing::warn!(error, "starting without the saved certificates"))
             .unwrap_or_default();
         for (source, pem) in saved {
-            if !matches!(&source, Source::File(path) if !keeper.files.iter().any(|(chain, _)| chain == path)) {
+            if !matches!(&source, Source::File(path) if !keeper.files.iter().any(|(chain, _)| chain == path))
+            {
                 keeper.accept(source, pem).ok();
             }
         }
@@ -95,26 +108,39 @@ impl Keeper {
             }
             let refreshed = tokio::task::spawn_blocking(move || (self.refresh(), self).1);
             let Ok(keeper) = refreshed.await else {
-                return tracing::error!("certificates are no longer renewed; please report this defect");
+                return tracing::error!(
+                    "certificates are no longer renewed; please report this defect"
+                );
             };
             self = keeper;
             tokio::time::sleep(GATEWAYS_ASK_EVERY.as_duration()).await;
         }
     }
 
-    /// Takes the cluster's certificates for the hosts that this gateway serves. It never asks for the key of another.
+    /// Takes the cluster's certificates for the hosts that this gateway serves. It never asks for
+    /// the key of another.
     async fn follow(&mut self, servers: &Servers, table: &TableHandle) -> Result<(), String> {
         let mut offers = ask(servers, &BTreeSet::new()).await?;
-        // A host without a route may only be waiting for its table, and keeps the certificate that it has.
-        let is_served = |host: &HostName| self.serves_any_host || table.load().serves(host.as_str());
-        let version =
-            |host: &HostName| self.good.get(&Source::Cluster(host.clone())).map(|((chain, _), _)| Digest::of(chain.as_bytes()));
-        let is_new = |offer: &&CertificateOffer| {
-            is_served(&offer.host) && offer.version.is_some() && offer.version != version(&offer.host)
+        // A host without a route may only be waiting for its table, and keeps the certificate that
+        // it has.
+        let is_served =
+            |host: &HostName| self.serves_any_host || table.load().serves(host.as_str());
+        let version = |host: &HostName| {
+            self.good
+                .get(&Source::Cluster(host.clone()))
+                .map(|((chain, _), _)| Digest::of(chain.as_bytes()))
         };
-        let wanted: BTreeSet<HostName> = offers.iter().filter(is_new).map(|offer| offer.host.clone()).collect();
+        let is_new = |offer: &&CertificateOffer| {
+            is_served(&offer.host)
+                && offer.version.is_some()
+                && offer.version != version(&offer.host)
+        };
+        let wanted: BTreeSet<HostName> =
+            offers.iter().filter(is_new).map(|offer| offer.host.clone()).collect();
         let served = offers.iter().filter(|offer| is_served(&offer.host));
-        self.thumbprints = served.filter_map(|offer| Some((offer.host.to_string(), offer.thumbprint.clone()?))).collect();
+        self.thumbprints = served
+            .filter_map(|offer| Some((offer.host.to_string(), offer.thumbprint.clone()?)))
+            .collect();
         if !wanted.is_empty() {
             offers = ask(servers, &wanted).await?;
         }
@@ -127,29 +153,38 @@ impl Keeper {
         Ok(())
     }
 
-    /// Takes `pem` for `source`, unless it is broken. One that is not valid now never replaces one that is.
+    /// Takes `pem` for `source`, unless it is broken. One that is not valid now never replaces one
+    /// that is.
     fn accept(&mut self, source: Source, pem: Pem) -> Result<(), String> {
         let before = self.good.get(&source);
         if before.is_some_and(|(known, _)| *known == pem) {
             return Ok(());
         }
-        let certificate = SiteCertificate::parse(&pem.0, &pem.1).map_err(|error| error.to_string())?;
-        let is_valid = |one: &SiteCertificate| (one.not_before..one.not_after).contains(&Timestamp(unix_ms()));
+        let certificate =
+            SiteCertificate::parse(&pem.0, &pem.1).map_err(|error| error.to_string())?;
+        let is_valid =
+            |one: &SiteCertificate| (one.not_before..one.not_after).contains(&Timestamp(unix_ms()));
         if !is_valid(&certificate) && before.is_some_and(|(_, before)| is_valid(before)) {
             return Err("it has expired, or is not valid yet".to_owned());
         }
-        tracing::info!(source = name_of(&source), hosts = certificate.names.join(","), "serving a certificate");
+        tracing::info!(
+            source = name_of(&source),
+            hosts = certificate.names.join(","),
+            "serving a certificate"
+        );
         self.good.insert(source, (pem, certificate));
         self.is_unsaved = true;
         Ok(())
     }
 
-    /// Reads the files, reports new problems, puts the good certificates in force, and saves them. Blocking.
+    /// Reads the files, reports new problems, puts the good certificates in force, and saves them.
+    /// Blocking.
     fn refresh(&mut self) {
         let (mut problems, now) = (BTreeMap::new(), Timestamp(unix_ms()));
         for (chain, key) in self.files.clone() {
             let source = Source::File(chain.clone());
-            let accepted = read(&chain).and_then(|chain| self.accept(source.clone(), (chain, read(&key)?)));
+            let accepted =
+                read(&chain).and_then(|chain| self.accept(source.clone(), (chain, read(&key)?)));
             problems.extend(accepted.err().map(|why| (source, why)));
         }
         for (source, (_, SiteCertificate { not_before, not_after, .. })) in &self.good {
@@ -158,55 +193,81 @@ impl Keeper {
                 problems.entry(source.clone()).or_insert(format!("it expires at {end}"));
             }
         }
-        for (source, problem) in problems.iter().filter(|(source, problem)| self.problems.get(source) != Some(problem)) {
-            tracing::error!(source = name_of(source), problem, "a certificate needs attention; the last good one stays in use");
+        for (source, problem) in
+            problems.iter().filter(|(source, problem)| self.problems.get(source) != Some(problem))
+        {
+            tracing::error!(
+                source = name_of(source),
+                problem,
+                "a certificate needs attention; the last good one stays in use"
+            );
         }
         self.problems = problems;
         self.publish();
         if self.is_unsaved {
-            self.is_unsaved = self.save().inspect_err(|error| tracing::warn!(error, "failed to save the certificates")).is_err();
+            self.is_unsaved = self
+                .save()
+                .inspect_err(|error| tracing::warn!(error, "failed to save the certificates"))
+                .is_err();
         }
     }
 
     fn publish(&self) {
         let mut live = Live { thumbprints: self.thumbprints.clone(), ..Live::default() };
         for (source, (_, certificate)) in &self.good {
-            live.by_name.extend(certificate.names.iter().map(|name| (name.clone(), Arc::clone(&certificate.key))));
+            live.by_name.extend(
+                certificate.names.iter().map(|name| (name.clone(), Arc::clone(&certificate.key))),
+            );
             live.statuses.push(Status {
                 source: name_of(source),
                 not_after: certificate.not_after,
                 has_problem: self.problems.contains_key(source),
             });
         }
-        let first = self.files.first().and_then(|(chain, _)| self.good.get(&Source::File(chain.clone())));
+        let first =
+            self.files.first().and_then(|(chain, _)| self.good.get(&Source::File(chain.clone())));
         live.unnamed = first.map(|(_, certificate)| Arc::clone(&certificate.key));
         self.live.0.store(Arc::new(live));
     }
 
     fn save(&self) -> Result<(), String> {
         let Some(data) = &self.data_dir else { return Ok(()) };
-        let plain = rmp_serde::to_vec(&Vec::from_iter(self.good.iter().map(|(source, (pem, _))| (source, pem))))
+        let plain = rmp_serde::to_vec(&Vec::from_iter(
+            self.good.iter().map(|(source, (pem, _))| (source, pem)),
+        ))
+        .map_err(|error| chain(&error))?;
+        let sealed = SealKey::of_host(data)
+            .and_then(|key| key.seal(FILE, &plain))
             .map_err(|error| chain(&error))?;
-        let sealed = SealKey::of_host(data).and_then(|key| key.seal(FILE, &plain)).map_err(|error| chain(&error))?;
         checksummed_file::save(&data.join(FILE), MAGIC, &sealed).map_err(|error| chain(&error))
     }
 
     fn load(&self) -> Result<Vec<(Source, Pem)>, String> {
         let Some(data) = &self.data_dir else { return Ok(Vec::new()) };
-        let Some(sealed) = checksummed_file::load::<Vec<u8>>(&data.join(FILE), MAGIC).map_err(|error| chain(&error))? else {
+        let Some(sealed) = checksummed_file::load::<Vec<u8>>(&data.join(FILE), MAGIC)
+            .map_err(|error| chain(&error))?
+        else {
             return Ok(Vec::new());
         };
-        let plain = SealKey::of_host(data).and_then(|key| key.open(FILE, &sealed)).map_err(|error| chain(&error))?;
+        let plain = SealKey::of_host(data)
+            .and_then(|key| key.open(FILE, &sealed))
+            .map_err(|error| chain(&error))?;
         rmp_serde::from_slice(&plain).map_err(|error| chain(&error))
     }
 }
 
 /// Asks the server of the session for its offers, with the keys of `wanted`.
-async fn ask(servers: &Servers, wanted: &BTreeSet<HostName>) -> Result<Vec<CertificateOffer>, String> {
+async fn ask(
+    servers: &Servers,
+    wanted: &BTreeSet<HostName>,
+) -> Result<Vec<CertificateOffer>, String> {
     let request = servers.http().post(format!("{}/v1/gateways/certificates", servers.present()));
-    let request = request.body(rmp_serde::to_vec(wanted).map_err(|error| chain(&error))?).timeout(REQUEST_TIMEOUT);
+    let request = request
+        .body(rmp_serde::to_vec(wanted).map_err(|error| chain(&error))?)
+        .timeout(REQUEST_TIMEOUT);
     let answer = async { request.send().await?.error_for_status()?.bytes().await };
-    rmp_serde::from_slice(&answer.await.map_err(|error| chain(&error))?).map_err(|error| chain(&error))
+    rmp_serde::from_slice(&answer.await.map_err(|error| chain(&error))?)
+        .map_err(|error| chain(&error))
 }
 
 fn read(path: &Path) -> Result<String, String> {

@@ -4,7 +4,8 @@ use swell_model::routing::messages::GatewayToServer;
 
 use crate::table::TableHandle;
 
-/// Reports in one message. A full one takes about 150 KiB, so a message stays below a third of a frame.
+/// Reports in one message. A full one takes about 150 KiB, so a message stays below a third of a
+/// frame.
 const TRIALS_MAX: usize = 8;
 
 /// Releases in one message. One takes at most 3 KiB.
@@ -22,7 +23,9 @@ pub(super) fn recent(table: &TableHandle) -> impl Iterator<Item = GatewayToServe
 }
 
 fn batches<T>(mut items: impl Iterator<Item = T>, size: usize) -> impl Iterator<Item = Vec<T>> {
-    std::iter::from_fn(move || Some(items.by_ref().take(size).collect::<Vec<_>>()).filter(|batch| !batch.is_empty()))
+    std::iter::from_fn(move || {
+        Some(items.by_ref().take(size).collect::<Vec<_>>()).filter(|batch| !batch.is_empty())
+    })
 }
 
 #[cfg(test)]
@@ -41,7 +44,11 @@ mod tests {
         let mut recorder = Recorder::new(shares, Limits::default(), 0, baseline, began_ms);
         for request in 0..20_000_u64 {
             let outcome = Outcome { failed: true, latency_us: Some(1 << (request % 32)) };
-            recorder.record(User::of(&[0; 16], &request.to_le_bytes()), outcome, began_ms + 100 * request);
+            recorder.record(
+                User::of(&[0; 16], &request.to_le_bytes()),
+                outcome,
+                began_ms + 100 * request,
+            );
         }
         assert!(recorder.report().is_full());
         let bytes = rmp_serde::to_vec_named(&recorder.report()).unwrap().len();

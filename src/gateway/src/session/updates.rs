@@ -1,4 +1,5 @@
-//! Updates as they arrive: frames are joined, complete updates are put in force. Knows nothing of connections.
+//! Updates as they arrive: frames are joined, complete updates are put in force. Knows nothing of
+//! connections.
 
 use crate::table::TableHandle;
 use swell_model::{
@@ -32,7 +33,8 @@ impl Updates {
     /// Takes the next frame.
     ///
     /// # Errors
-    /// When the server is behind this gateway, or even a whole table cannot be applied: another server is needed.
+    /// When the server is behind this gateway, or even a whole table cannot be applied: another
+    /// server is needed.
     pub async fn take(&mut self, frame: RouteUpdate) -> Result<Applied, UpdateError> {
         self.frames += 1;
         if self.frames > UPDATE_FRAMES_MAX {
@@ -50,7 +52,8 @@ impl Updates {
             return Ok(Applied::Incomplete);
         }
         self.frames = 0;
-        let (state_version, changed, is_snapshot) = (update.to, update.services.len(), update.from.is_none());
+        let (state_version, changed, is_snapshot) =
+            (update.to, update.services.len(), update.from.is_none());
         let table = self.table.clone();
         // Takes milliseconds for a large table: not on a thread that forwards requests.
         match tokio::task::spawn_blocking(move || table.update(update)).await {
@@ -58,7 +61,9 @@ impl Updates {
                 tracing::debug!(%state_version, changed, is_snapshot, "routes updated");
                 Ok(Applied::Complete(state_version))
             }
-            Ok(Err(error)) if error.needs_snapshot() && !is_snapshot => Ok(Applied::SnapshotWanted(error)),
+            Ok(Err(error)) if error.needs_snapshot() && !is_snapshot => {
+                Ok(Applied::SnapshotWanted(error))
+            }
             Ok(Err(error)) => Err(error),
             // The task panicked or the runtime stops.
             Err(_) => Err(UpdateError::Frames { to: state_version }),
@@ -80,7 +85,12 @@ mod tests {
     async fn update_is_in_force_only_when_complete() {
         let handle = handle();
         let mut updates = Updates::new(handle.clone());
-        let service = |number| route(&format!("shop/prod/web-{number}"), vec![instance(([127, 0, 0, 1], 9).into(), "a")]);
+        let service = |number| {
+            route(
+                &format!("shop/prod/web-{number}"),
+                vec![instance(([127, 0, 0, 1], 9).into(), "a")],
+            )
+        };
         let whole = table(3, (0..50).map(service).collect());
         let mut frames = RouteUpdate::snapshot(&whole).into_frames(10_000);
         let last = frames.pop().unwrap();
@@ -97,11 +107,20 @@ mod tests {
     async fn update_that_does_not_fit_asks_for_snapshot_once() {
         let mut updates = Updates::new(handle());
         let target = table(5, vec![route("shop/prod/web", vec![])]);
-        let delta = RouteUpdate { from: Some(table(4, vec![]).state_version), ..RouteUpdate::snapshot(&target) };
-        assert!(matches!(updates.take(delta).await, Ok(Applied::SnapshotWanted(UpdateError::Gap { .. }))));
+        let delta = RouteUpdate {
+            from: Some(table(4, vec![]).state_version),
+            ..RouteUpdate::snapshot(&target)
+        };
+        assert!(matches!(
+            updates.take(delta).await,
+            Ok(Applied::SnapshotWanted(UpdateError::Gap { .. }))
+        ));
         let wrong = RouteUpdate { hash: table(1, vec![]).hash(), ..RouteUpdate::snapshot(&target) };
         assert!(matches!(updates.take(wrong).await, Err(UpdateError::HashDiffers { .. })));
-        assert_eq!(updates.take(RouteUpdate::snapshot(&target)).await, Ok(Applied::Complete(target.state_version)));
+        assert_eq!(
+            updates.take(RouteUpdate::snapshot(&target)).await,
+            Ok(Applied::Complete(target.state_version))
+        );
     }
 
     #[tokio::test]

@@ -9,10 +9,18 @@ fn handle() -> TableHandle {
 }
 
 /// The update of one service to the state version with `index`.
-fn change(handle: &TableHandle, index: u64, (key, route): (ServiceKey, Arc<ServiceRoute>)) -> RouteUpdate {
+fn change(
+    handle: &TableHandle,
+    index: u64,
+    (key, route): (ServiceKey, Arc<ServiceRoute>),
+) -> RouteUpdate {
     let (mut after, from) = (handle.routes(), handle.state_version());
     after.insert(key.clone(), Arc::clone(&route));
-    RouteUpdate { from: Some(from), hash: after.hash(), ..RouteUpdate::snapshot(&table(index, vec![(key, route)])) }
+    RouteUpdate {
+        from: Some(from),
+        hash: after.hash(),
+        ..RouteUpdate::snapshot(&table(index, vec![(key, route)]))
+    }
 }
 
 #[test]
@@ -21,20 +29,31 @@ fn older_table_is_refused() {
     handle.apply(&table(3, vec![])).unwrap();
     let offered = table(2, vec![]);
     let current = table(3, vec![]).state_version;
-    assert_eq!(handle.apply(&offered), Err(UpdateError::Outdated { offered: offered.state_version, current }));
+    assert_eq!(
+        handle.apply(&offered),
+        Err(UpdateError::Outdated { offered: offered.state_version, current })
+    );
     handle.apply(&table(4, vec![])).unwrap();
     assert_eq!(handle.state_version().index, 4);
     let mut restored = table(1, vec![]);
     restored.state_version.cluster += 1;
     handle.apply(&restored).unwrap();
-    assert!(handle.apply(&table(9, vec![])).is_err(), "a restored cluster is newer than any index of the former one");
+    assert!(
+        handle.apply(&table(9, vec![])).is_err(),
+        "a restored cluster is newer than any index of the former one"
+    );
 }
 
 #[test]
 fn update_keeps_services_that_did_not_change() {
     let handle = handle();
     let at = |port| instance(([127, 0, 0, 1], port).into(), "a");
-    handle.apply(&table(1, vec![route("shop/prod/web", vec![at(1)]), route("blog/prod/web", vec![at(2)])])).unwrap();
+    handle
+        .apply(&table(
+            1,
+            vec![route("shop/prod/web", vec![at(1)]), route("blog/prod/web", vec![at(2)])],
+        ))
+        .unwrap();
     let before = Arc::clone(&handle.load());
     let shop: ServiceKey = "shop/prod/web".parse().unwrap();
     handle.update(change(&handle, 2, route("shop/prod/web", vec![at(3)]))).unwrap();
@@ -54,7 +73,8 @@ fn request_that_found_its_service_before_an_update_is_routed_by_the_update() {
     handle.apply(&table(1, vec![at(1)])).unwrap();
     let mut service = Arc::clone(handle.load().services().next().unwrap());
     let mut port = || {
-        let (_, instance) = handle.begin(&mut service, &mut Visitor::default(), &HeaderMap::new(), &[]);
+        let (_, instance) =
+            handle.begin(&mut service, &mut Visitor::default(), &HeaderMap::new(), &[]);
         instance.map(|(candidate, _)| candidate.endpoint.address.port())
     };
     handle.apply(&table(2, vec![at(2)])).unwrap();
@@ -68,7 +88,9 @@ fn host_leads_to_its_service() {
     let mut hosts = Hosts { all_environments: true, ..Hosts::default() };
     hosts.name("Blog.Example", "blog/prod/web").unwrap();
     let handle = TableHandle::new(Place::default(), hosts, Arc::default());
-    handle.apply(&table(1, vec![route("shop/prod/web", vec![]), route("blog/prod/web", vec![])])).unwrap();
+    handle
+        .apply(&table(1, vec![route("shop/prod/web", vec![]), route("blog/prod/web", vec![])]))
+        .unwrap();
     let live = handle.load();
     let found = |host: &str| live.key_for(host, "/").map(ServiceKey::to_string);
     assert_eq!(found("blog.example").as_deref(), Some("blog/prod/web"));
@@ -82,12 +104,26 @@ fn host_leads_to_its_service() {
 #[test]
 fn dots_in_the_name_of_a_service_take_no_host_from_another() {
     let (owner, other) = ("v2.shop/prod/api", "shop/prod/api.v2");
-    for tables in [[&[owner][..], &[owner, other], &[owner]], [&[other], &[other, owner], &[owner]]] {
-        let handle = TableHandle::new(Place::default(), Hosts { all_environments: true, ..Hosts::default() }, Arc::default());
+    for tables in [[&[owner][..], &[owner, other], &[owner]], [&[other], &[other, owner], &[owner]]]
+    {
+        let handle = TableHandle::new(
+            Place::default(),
+            Hosts { all_environments: true, ..Hosts::default() },
+            Arc::default(),
+        );
         for (index, services) in (1..).zip(tables) {
-            handle.apply(&table(index, services.iter().map(|service| route(service, vec![])).collect())).unwrap();
+            handle
+                .apply(&table(
+                    index,
+                    services.iter().map(|service| route(service, vec![])).collect(),
+                ))
+                .unwrap();
             let found = handle.load().key_for("api.v2.shop.prod", "/").map(ServiceKey::to_string);
-            assert_eq!(found.as_deref(), Some(if services.contains(&owner) { owner } else { other }), "{services:?}");
+            assert_eq!(
+                found.as_deref(),
+                Some(if services.contains(&owner) { owner } else { other }),
+                "{services:?}"
+            );
         }
     }
 }
@@ -96,7 +132,12 @@ fn dots_in_the_name_of_a_service_take_no_host_from_another() {
 fn changes_to_save_lead_from_the_saved_routes_to_those_in_force() {
     let handle = handle();
     let at = |port| instance(([127, 0, 0, 1], port).into(), "a");
-    handle.apply(&table(1, vec![route("shop/prod/web", vec![at(1)]), route("blog/prod/web", vec![at(2)])])).unwrap();
+    handle
+        .apply(&table(
+            1,
+            vec![route("shop/prod/web", vec![at(1)]), route("blog/prod/web", vec![at(2)])],
+        ))
+        .unwrap();
     assert_eq!(handle.changes_to_save(), None, "nothing was saved");
     let mut saved = handle.routes_to_save();
     handle.update(change(&handle, 2, route("shop/prod/web", vec![at(3)]))).unwrap();
@@ -107,8 +148,12 @@ fn changes_to_save_lead_from_the_saved_routes_to_those_in_force() {
     assert_eq!(saved, handle.routes());
     let without = table(4, vec![route("blog/prod/web", vec![at(2)])]);
     let removed = BTreeSet::from(["shop/prod/web".parse().unwrap()]);
-    let gone =
-        RouteUpdate { from: Some(saved.state_version), services: BTreeMap::new(), removed, ..RouteUpdate::snapshot(&without) };
+    let gone = RouteUpdate {
+        from: Some(saved.state_version),
+        services: BTreeMap::new(),
+        removed,
+        ..RouteUpdate::snapshot(&without)
+    };
     handle.update(gone).unwrap();
     saved.update(handle.changes_to_save().unwrap()).unwrap();
     assert_eq!(saved, without);

@@ -1,4 +1,5 @@
-//! Clients that stall or speak what an instance does not: they get no instance blamed, and hold nothing for ever.
+//! Clients that stall or speak what an instance does not: they get no instance blamed, and hold
+//! nothing for ever.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -15,20 +16,29 @@ use crate::endpoint::FAILURES_BEFORE_EJECTION;
 use swell_model::units::Millis;
 
 /// An HTTP/2 connection that lets each answer send `window` bytes, and the task that ends with it.
-async fn connect(gateway: &Running, window: u32) -> (http2::SendRequest<Full<Bytes>>, JoinHandle<()>) {
+async fn connect(
+    gateway: &Running,
+    window: u32,
+) -> (http2::SendRequest<Full<Bytes>>, JoinHandle<()>) {
     let stream = TokioIo::new(TcpStream::connect(gateway.address()).await.unwrap());
     let mut builder = http2::Builder::new(TokioExecutor::new());
-    let (sender, connection) = builder.initial_stream_window_size(window).handshake(stream).await.unwrap();
+    let (sender, connection) =
+        builder.initial_stream_window_size(window).handshake(stream).await.unwrap();
     (sender, tokio::spawn(async move { drop(connection.await) }))
 }
 
 fn request(content_type: &str) -> Request<Full<Bytes>> {
-    Request::post(format!("http://{HOST}/")).header("content-type", content_type).body(Full::default()).unwrap()
+    Request::post(format!("http://{HOST}/"))
+        .header("content-type", content_type)
+        .body(Full::default())
+        .unwrap()
 }
 
 async fn assert_none_is_blamed(gateway: &Running) {
     let (_, metrics) = gateway.admin("/metrics").await;
-    let mut blame = metrics.lines().filter(|line| line.contains("_ejected{") || line.contains("\"unanswered\""));
+    let mut blame = metrics
+        .lines()
+        .filter(|line| line.contains("_ejected{") || line.contains("\"unanswered\""));
     assert!(blame.clone().count() > 0 && blame.all(|line| line.ends_with(" 0")), "{metrics}");
 }
 
@@ -43,8 +53,11 @@ async fn stalled_upload_is_not_the_fault_of_the_instance() {
     (config.limits.response_timeout, config.limits.idle_timeout) = (Millis(1500), Millis(3000));
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[upstream.address])).unwrap();
-    let answer =
-        gateway.raw(format!("POST / HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\ncontent-length: 8\r\n\r\nhalf")).await;
+    let answer = gateway
+        .raw(format!(
+            "POST / HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\ncontent-length: 8\r\n\r\nhalf"
+        ))
+        .await;
     assert!(answer.starts_with("HTTP/1.1 408"), "{answer}");
     assert_none_is_blamed(&gateway).await;
 }
@@ -57,7 +70,12 @@ async fn grpc_does_not_eject_an_instance_that_speaks_http1() {
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 if matches!(stream.read(&mut [0; 4096]).await, Ok(1..)) {
-                    stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").await.ok();
+                    stream
+                        .write_all(
+                            b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+                        )
+                        .await
+                        .ok();
                 }
             }
         });
@@ -66,7 +84,9 @@ async fn grpc_does_not_eject_an_instance_that_speaks_http1() {
     // One of the two never answers a request, as a canary that has just started.
     let gateway = Running::start(to(1, &[instance().await, instance().await])).await;
     let (mut sender, _connection) = connect(&gateway, 65_535).await;
-    let mut status = async |content_type| within("an answer", sender.send_request(request(content_type))).await.unwrap().status();
+    let mut status = async |content_type| {
+        within("an answer", sender.send_request(request(content_type))).await.unwrap().status()
+    };
     assert_eq!(status("application/grpc-web+proto").await, 200, "gRPC-Web needs no HTTP/2");
     for _ in 0..10 * FAILURES_BEFORE_EJECTION {
         assert_eq!(status("application/grpc+proto").await, 502);

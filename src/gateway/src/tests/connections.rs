@@ -32,9 +32,13 @@ async fn counting() -> (SocketAddr, Arc<Connections>) {
             counted.opened.fetch_add(1, SeqCst);
             let counted = Arc::clone(&counted);
             tokio::spawn(async move {
-                let answer =
-                    async |request: Request<Incoming>| request.uri().path()[1..].parse().map(|bytes| reply("x".repeat(bytes)));
-                http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(answer)).await.ok();
+                let answer = async |request: Request<Incoming>| {
+                    request.uri().path()[1..].parse().map(|bytes| reply("x".repeat(bytes)))
+                };
+                http1::Builder::new()
+                    .serve_connection(TokioIo::new(stream), service_fn(answer))
+                    .await
+                    .ok();
                 counted.closed.fetch_add(1, SeqCst);
             });
         }
@@ -42,14 +46,21 @@ async fn counting() -> (SocketAddr, Arc<Connections>) {
     (address, connections)
 }
 
-/// Asks for answers of these sizes over one connection, through a gateway with these bounds on idle connections.
-async fn ask(sizes: &[usize], idle_max: usize, idle_timeout: Millis) -> (Running, Arc<Connections>) {
+/// Asks for answers of these sizes over one connection, through a gateway with these bounds on idle
+/// connections.
+async fn ask(
+    sizes: &[usize],
+    idle_max: usize,
+    idle_timeout: Millis,
+) -> (Running, Arc<Connections>) {
     let ((address, connections), mut config) = (counting().await, config());
-    (config.limits.upstream_idle_max, config.limits.upstream_idle_timeout) = (idle_max, idle_timeout);
+    (config.limits.upstream_idle_max, config.limits.upstream_idle_timeout) =
+        (idle_max, idle_timeout);
     let (gateway, client) = (Running::with(config).await, client());
     gateway.table.apply(&to(1, &[address])).unwrap();
     for size in sizes {
-        let request = Request::post(format!("http://{}/{size}", gateway.address())).header("host", HOST);
+        let request =
+            Request::post(format!("http://{}/{size}", gateway.address())).header("host", HOST);
         let (status, body) = fetch(&client, request.body(Full::default()).unwrap()).await;
         assert_eq!((status, body.len()), (200, *size));
     }
@@ -58,11 +69,15 @@ async fn ask(sizes: &[usize], idle_max: usize, idle_timeout: Millis) -> (Running
 
 #[tokio::test]
 async fn connection_is_reused_after_short_and_long_answers() {
-    let (gateway, connections) = ask(&[0, 10, 1 << 20].repeat(10), 256, Millis::from_secs(60)).await;
+    let (gateway, connections) =
+        ask(&[0, 10, 1 << 20].repeat(10), 256, Millis::from_secs(60)).await;
     // The client may open a second connection, which another thread serves.
     assert!(connections.opened.load(SeqCst) <= 4);
     gateway.stop().await;
-    until("all connections being closed", || connections.closed.load(SeqCst) == connections.opened.load(SeqCst)).await;
+    until("all connections being closed", || {
+        connections.closed.load(SeqCst) == connections.opened.load(SeqCst)
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -75,10 +90,17 @@ async fn idle_connection_is_closed_after_its_timeout_or_beyond_the_bound() {
 
 #[tokio::test]
 async fn request_target_reaches_the_instance_in_origin_form() {
-    let instance = Upstream::start(|request| async move { reply(format!("<{}>", request.uri())) }).await;
+    let instance =
+        Upstream::start(|request| async move { reply(format!("<{}>", request.uri())) }).await;
     let gateway = Running::start(to(1, &[instance.address])).await;
-    for (sent, seen) in [(format!("http://{HOST}"), "</>"), (format!("http://{HOST}?a"), "</?a>"), ("*".into(), "<*>")] {
-        let answer = gateway.raw(format!("OPTIONS {sent} HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\n\r\n")).await;
+    for (sent, seen) in [
+        (format!("http://{HOST}"), "</>"),
+        (format!("http://{HOST}?a"), "</?a>"),
+        ("*".into(), "<*>"),
+    ] {
+        let answer = gateway
+            .raw(format!("OPTIONS {sent} HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\n\r\n"))
+            .await;
         assert!(answer.ends_with(seen), "{answer}");
     }
 }

@@ -20,11 +20,15 @@ async fn mirror() -> Upstream {
     Upstream::start(|request| async move {
         let (parts, body) = request.into_parts();
         let mut seen = format!("{} {}\n", parts.method, parts.uri);
-        parts.headers.iter().for_each(|(name, value)| seen.push_str(&format!("{name}: {}\n", value.to_str().unwrap())));
+        parts.headers.iter().for_each(|(name, value)| {
+            seen.push_str(&format!("{name}: {}\n", value.to_str().unwrap()))
+        });
         let body = body.collect().await.unwrap();
         let trailers = body.trailers().cloned().unwrap_or_default();
         seen.push_str(&format!("\n{}", String::from_utf8_lossy(&body.to_bytes())));
-        trailers.iter().for_each(|(name, value)| seen.push_str(&format!("\ntrailer {name}: {}", value.to_str().unwrap())));
+        trailers.iter().for_each(|(name, value)| {
+            seen.push_str(&format!("\ntrailer {name}: {}", value.to_str().unwrap()))
+        });
         reply(seen)
     })
     .await
@@ -34,7 +38,9 @@ async fn mirror() -> Upstream {
 async fn get_keeps_a_body_of_unknown_length() {
     let upstream = mirror().await;
     let gateway = Running::start(to(1, &[upstream.address])).await;
-    let head = format!("GET / HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\ntransfer-encoding: chunked");
+    let head = format!(
+        "GET / HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\ntransfer-encoding: chunked"
+    );
     let answer = gateway.raw(format!("{head}\r\n\r\n6\r\nfilter\r\n0\r\n\r\n")).await;
     assert!(answer.ends_with("\nfilter"), "{answer}");
 }
@@ -58,13 +64,18 @@ async fn request_is_routed_by_host() {
     let services = vec![route(SERVICE, vec![instance(shop.address, "a")]), blog_route, empty];
     gateway.table.apply(&table(1, services)).unwrap();
     let ask = async |listener: usize, host: &str| {
-        let request = Request::get(format!("http://{}/", gateway.addresses[listener])).header("host", host);
+        let request =
+            Request::get(format!("http://{}/", gateway.addresses[listener])).header("host", host);
         fetch(&client(), request.body(Full::default()).unwrap()).await
     };
     assert_eq!(ask(0, "web.shop.prod").await, (200, "shop".into()));
     assert_eq!(ask(0, "WEB.shop.prod.lan:7480").await, (200, "shop".into()));
     assert_eq!(ask(0, "blog.example").await, (200, "blog".into()));
-    assert_eq!(ask(1, "anything.example").await, (200, "blog".into()), "the listener is for one service");
+    assert_eq!(
+        ask(1, "anything.example").await,
+        (200, "blog".into()),
+        "the listener is for one service"
+    );
     let (status, body) = ask(0, "nobody.example").await;
     assert!(
         status == 404
@@ -73,8 +84,16 @@ async fn request_is_routed_by_host() {
             ),
         "{status} {body}"
     );
-    let answer = gateway.raw("GET / HTTP/1.1\r\nHost: web.idle.prod\r\nConnection: close\r\n\r\n").await.to_lowercase();
-    for part in ["http/1.1 503", "retry-after: 1", "application/problem+json", "no instance of idle/prod/web"] {
+    let answer = gateway
+        .raw("GET / HTTP/1.1\r\nHost: web.idle.prod\r\nConnection: close\r\n\r\n")
+        .await
+        .to_lowercase();
+    for part in [
+        "http/1.1 503",
+        "retry-after: 1",
+        "application/problem+json",
+        "no instance of idle/prod/web",
+    ] {
         assert!(answer.contains(part), "{answer}");
     }
 }
@@ -83,21 +102,42 @@ async fn request_is_routed_by_host() {
 async fn service_outside_the_configuration_is_neither_served_nor_named_whatever_servers_send() {
     let upstream = Upstream::named("reached").await;
     let mut config = config();
-    config.hosts = crate::hosts::Hosts { environments: ["prod".parse().unwrap()].into(), ..Default::default() };
+    config.hosts = crate::hosts::Hosts {
+        environments: ["prod".parse().unwrap()].into(),
+        ..Default::default()
+    };
     config.hosts.name("preview.example", "shop/staging/web").unwrap();
     config.hosts.name("soon.example", "soon/prod/web").unwrap();
     let gateway = Running::with(config).await;
     let services = [SERVICE, "shop/staging/web", "internal/staging/admin"];
-    gateway.table.apply(&table(1, services.map(|key| route(key, vec![instance(upstream.address, "a")])).into())).unwrap();
+    gateway
+        .table
+        .apply(&table(
+            1,
+            services.map(|key| route(key, vec![instance(upstream.address, "a")])).into(),
+        ))
+        .unwrap();
     let ask = async |host: &str| {
         let request = Request::get(format!("http://{}/", gateway.address())).header("host", host);
         let (status, body) = fetch(&client(), request.body(Full::default()).unwrap()).await;
         (status, body.replace(host, "HOST"))
     };
-    assert_eq!([ask("web.shop.prod").await.0, ask("preview.example").await.0, ask("soon.example").await.0], [200, 200, 503]);
+    assert_eq!(
+        [ask("web.shop.prod").await.0, ask("preview.example").await.0, ask("soon.example").await.0],
+        [200, 200, 503]
+    );
     let unknown = ask("no.such.thing").await;
-    assert!(unknown.0 == 404 && !["preview", "soon", "shop"].iter().any(|name| unknown.1.contains(name)), "{unknown:?}");
-    for hidden in ["admin.internal.staging", "admin.internal.staging.prod", "web.shop.staging", "preview.example.org"] {
+    assert!(
+        unknown.0 == 404
+            && !["preview", "soon", "shop"].iter().any(|name| unknown.1.contains(name)),
+        "{unknown:?}"
+    );
+    for hidden in [
+        "admin.internal.staging",
+        "admin.internal.staging.prod",
+        "web.shop.staging",
+        "preview.example.org",
+    ] {
         assert_eq!(ask(hidden).await, unknown, "{hidden}");
     }
     let absolute = "GET http://admin.internal.staging/ HTTP/1.1\r\nHost: web.shop.prod\r\nConnection: close\r\n\r\n";
@@ -153,11 +193,23 @@ async fn answer_without_body_keeps_its_fields() {
     })
     .await;
     let gateway = Running::start(to(1, &[upstream.address])).await;
-    let ask = async |line: &str| gateway.raw(format!("{line} HTTP/1.1\r\nHost: {HOST}\r\nConnection: close\r\n\r\n")).await;
+    let ask = async |line: &str| {
+        gateway.raw(format!("{line} HTTP/1.1\r\nHost: {HOST}\r\nConnection: close\r\n\r\n")).await
+    };
     let head = ask("HEAD /").await;
-    assert!(head.starts_with("HTTP/1.1 200") && head.contains("content-length: 5\r\n") && head.ends_with("\r\n\r\n"), "{head}");
+    assert!(
+        head.starts_with("HTTP/1.1 200")
+            && head.contains("content-length: 5\r\n")
+            && head.ends_with("\r\n\r\n"),
+        "{head}"
+    );
     let same = ask("GET /same").await;
-    assert!(same.starts_with("HTTP/1.1 304") && same.contains("etag: \"1\"") && same.ends_with("\r\n\r\n"), "{same}");
+    assert!(
+        same.starts_with("HTTP/1.1 304")
+            && same.contains("etag: \"1\"")
+            && same.ends_with("\r\n\r\n"),
+        "{same}"
+    );
     assert!(!same.contains("transfer-encoding"), "{same}");
     let old = gateway.raw(format!("GET / HTTP/1.0\r\nHost: {HOST}\r\n\r\n")).await;
     assert!(old.ends_with("\r\n\r\n12345"), "{old}");
@@ -173,9 +225,11 @@ async fn trailers_are_passed_on_both_ways() {
     assert!(answer.contains("\n\nabcde\ntrailer x-sum: 42"), "{answer}");
 
     let upstream = Upstream::start(|_| async {
-        let trailers = HeaderMap::from_iter([("x-sum".parse().unwrap(), HeaderValue::from_static("7"))]);
+        let trailers =
+            HeaderMap::from_iter([("x-sum".parse().unwrap(), HeaderValue::from_static("7"))]);
         let frames = [Ok(Frame::data(Bytes::from("hello"))), Ok(Frame::trailers(trailers))];
-        let mut response = Response::new(BodyExt::boxed(StreamBody::new(futures::stream::iter(frames))));
+        let mut response =
+            Response::new(BodyExt::boxed(StreamBody::new(futures::stream::iter(frames))));
         response.headers_mut().insert("trailer", HeaderValue::from_static("x-sum"));
         response
     })
@@ -204,10 +258,16 @@ async fn ambiguous_request_is_refused() {
         "X: a\rb\r\n",
         "Host: other\r\n",
     ] {
-        let answer = gateway.raw(format!("POST / HTTP/1.1\r\nHost: web.shop.prod\r\n{fields}\r\nabcd")).await;
+        let answer = gateway
+            .raw(format!("POST / HTTP/1.1\r\nHost: web.shop.prod\r\n{fields}\r\nabcd"))
+            .await;
         assert!(answer.starts_with("HTTP/1.1 400"), "{fields:?} got {answer:?}");
     }
-    for head in ["GET / HTTP/1.1\r\n\r\n", "GET / HTTP/1.1\r\nHost: a b\r\n\r\n", "G\x7fT / HTTP/1.1\r\nHost: a\r\n\r\n"] {
+    for head in [
+        "GET / HTTP/1.1\r\n\r\n",
+        "GET / HTTP/1.1\r\nHost: a b\r\n\r\n",
+        "G\x7fT / HTTP/1.1\r\nHost: a\r\n\r\n",
+    ] {
         let answer = gateway.raw(head.replace("\r\n\r\n", "\r\nConnection: close\r\n\r\n")).await;
         assert!(answer.starts_with("HTTP/1.1 400"), "{head:?} got {answer:?}");
     }
@@ -216,16 +276,25 @@ async fn ambiguous_request_is_refused() {
 
 #[tokio::test]
 async fn request_with_two_lengths_smuggles_nothing() {
-    // RFC 9112, 6.3: the chunked one counts, only that is passed on, and the connection ends, so that nothing which another
-    // proxy took for the body is taken for a request here.
+    // RFC 9112, 6.3: the chunked one counts, only that is passed on, and the connection ends, so
+    // that nothing which another proxy took for the body is taken for a request here.
     let mirror = mirror().await;
     let gateway = Running::start(to(1, &[mirror.address])).await;
     let smuggled = "GET /smuggled HTTP/1.1\r\nHost: web.shop.prod\r\n\r\n";
-    for fields in ["Content-Length: 60\r\nTransfer-Encoding: chunked\r\n", "Transfer-Encoding: chunked\r\nContent-Length: 60\r\n"]
-    {
+    for fields in [
+        "Content-Length: 60\r\nTransfer-Encoding: chunked\r\n",
+        "Transfer-Encoding: chunked\r\nContent-Length: 60\r\n",
+    ] {
         let before = mirror.hits();
-        let answer = gateway.raw(format!("POST / HTTP/1.1\r\nHost: web.shop.prod\r\n{fields}\r\n0\r\n\r\n{smuggled}")).await;
-        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("connection: close"), "{answer}");
+        let answer = gateway
+            .raw(format!(
+                "POST / HTTP/1.1\r\nHost: web.shop.prod\r\n{fields}\r\n0\r\n\r\n{smuggled}"
+            ))
+            .await;
+        assert!(
+            answer.starts_with("HTTP/1.1 200") && answer.contains("connection: close"),
+            "{answer}"
+        );
         assert!(!answer.contains("content-length: 60") && !answer.contains("smuggled"), "{answer}");
         assert_eq!(mirror.hits(), before + 1);
     }
@@ -238,9 +307,13 @@ async fn head_or_body_beyond_its_bound_is_refused() {
     config.limits.request_body_max = ByteSize(1000);
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[mirror.address])).unwrap();
-    let huge = gateway.raw(format!("GET / HTTP/1.1\r\nHost: web.shop.prod\r\nX: {}\r\n\r\n", "x".repeat(70_000))).await;
+    let huge = gateway
+        .raw(format!("GET / HTTP/1.1\r\nHost: web.shop.prod\r\nX: {}\r\n\r\n", "x".repeat(70_000)))
+        .await;
     assert!(huge.starts_with("HTTP/1.1 431"), "{huge}");
-    let many = gateway.raw(format!("GET / HTTP/1.1\r\nHost: web.shop.prod\r\n{}\r\n", "X: 1\r\n".repeat(101))).await;
+    let many = gateway
+        .raw(format!("GET / HTTP/1.1\r\nHost: web.shop.prod\r\n{}\r\n", "X: 1\r\n".repeat(101)))
+        .await;
     assert!(many.starts_with("HTTP/1.1 431"), "{many}");
     let declared =
         gateway.raw("POST / HTTP/1.1\r\nHost: web.shop.prod\r\nConnection: close\r\nContent-Length: 1001\r\n\r\n").await;
@@ -273,7 +346,8 @@ async fn websocket_is_tunneled() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let echo = tokio::spawn(async move {
-        let mut socket = tokio_tungstenite::accept_async(listener.accept().await.unwrap().0).await.unwrap();
+        let mut socket =
+            tokio_tungstenite::accept_async(listener.accept().await.unwrap().0).await.unwrap();
         while let Some(Ok(message)) = socket.next().await {
             if !message.is_close() {
                 socket.send(message).await.unwrap();
@@ -283,14 +357,19 @@ async fn websocket_is_tunneled() {
     let gateway = Running::start(to(1, &[address])).await;
     let mut request = format!("ws://{}/chat", gateway.address()).into_client_request().unwrap();
     request.headers_mut().insert("host", HeaderValue::from_static(HOST));
-    let (mut socket, response) = within("the handshake", tokio_tungstenite::connect_async(request)).await.unwrap();
+    let (mut socket, response) =
+        within("the handshake", tokio_tungstenite::connect_async(request)).await.unwrap();
     assert_eq!(response.status(), 101);
     for text in ["one".to_owned(), "x".repeat(100_000)] {
         socket.send(Message::text(text.clone())).await.unwrap();
         assert_eq!(within("an echo", socket.next()).await.unwrap().unwrap(), Message::text(text));
     }
     assert!(
-        gateway.admin("/metrics").await.1.contains("instance_in_flight{service=\"shop/prod/web\",release=\"shop@1\",address=")
+        gateway
+            .admin("/metrics")
+            .await
+            .1
+            .contains("instance_in_flight{service=\"shop/prod/web\",release=\"shop@1\",address=")
     );
     socket.close(None).await.unwrap();
     within("the end of the echo", echo).await.unwrap();
@@ -301,8 +380,13 @@ async fn websocket_is_tunneled() {
 #[tokio::test]
 async fn http2_is_accepted_and_grpc_passed_on_with_trailers() {
     let upstream = Upstream::start(|request| async move {
-        let version = format!("{:?} {}", request.version(), request.headers()["host"].to_str().unwrap_or("?"));
-        let trailers = HeaderMap::from_iter([("grpc-status".parse().unwrap(), HeaderValue::from_static("0"))]);
+        let version = format!(
+            "{:?} {}",
+            request.version(),
+            request.headers()["host"].to_str().unwrap_or("?")
+        );
+        let trailers =
+            HeaderMap::from_iter([("grpc-status".parse().unwrap(), HeaderValue::from_static("0"))]);
         let frames = [Ok(Frame::data(Bytes::from(version))), Ok(Frame::trailers(trailers))];
         Response::new(BodyExt::boxed(StreamBody::new(futures::stream::iter(frames))))
     })
@@ -310,15 +394,24 @@ async fn http2_is_accepted_and_grpc_passed_on_with_trailers() {
     let mut config = config();
     config.hosts.name("127.0.0.1", SERVICE).unwrap();
     let gateway = Running::with(config).await;
-    gateway.table.apply(&table(1, vec![route(SERVICE, vec![instance(upstream.address, "a")])])).unwrap();
+    gateway
+        .table
+        .apply(&table(1, vec![route(SERVICE, vec![instance(upstream.address, "a")])]))
+        .unwrap();
     let client: TestClient = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
     for (content_type, version) in [("application/grpc", "HTTP/2.0"), ("text/plain", "HTTP/1.1")] {
-        let request = Request::post(format!("http://{}/x", gateway.address())).header("content-type", content_type);
-        let response = within("an answer", client.request(request.body(Full::from("hi")).unwrap())).await.unwrap();
+        let request = Request::post(format!("http://{}/x", gateway.address()))
+            .header("content-type", content_type);
+        let response = within("an answer", client.request(request.body(Full::from("hi")).unwrap()))
+            .await
+            .unwrap();
         assert_eq!((response.status().as_u16(), response.version()), (200, Version::HTTP_2));
         let body = response.into_body().collect().await.unwrap();
         let trailers = body.trailers().cloned();
-        assert_eq!(String::from_utf8(body.to_bytes().to_vec()).unwrap(), format!("{version} {}", gateway.address()));
+        assert_eq!(
+            String::from_utf8(body.to_bytes().to_vec()).unwrap(),
+            format!("{version} {}", gateway.address())
+        );
         assert_eq!(trailers.is_some(), version == "HTTP/2.0");
     }
 }

@@ -1,4 +1,5 @@
-//! Where requests end: heads that are made to confuse a proxy, and answers that come before the end of an upload.
+//! Where requests end: heads that are made to confuse a proxy, and answers that come before the end
+//! of an upload.
 
 use std::{
     env, fs,
@@ -18,9 +19,11 @@ use tokio::{
 
 use super::support::*;
 
-/// Sends `bytes`, and returns what comes until the gateway closes the connection or is silent for `wait`. True if it closed.
+/// Sends `bytes`, and returns what comes until the gateway closes the connection or is silent for
+/// `wait`. True if it closed.
 async fn exchange(gateway: &Running, bytes: &[u8], wait: Duration) -> (String, bool) {
-    let (mut stream, mut answer) = (TcpStream::connect(gateway.address()).await.unwrap(), Vec::new());
+    let (mut stream, mut answer) =
+        (TcpStream::connect(gateway.address()).await.unwrap(), Vec::new());
     stream.write_all(bytes).await.ok();
     let has_closed = timeout(wait, stream.read_to_end(&mut answer)).await.is_ok();
     (String::from_utf8_lossy(&answer).into_owned(), has_closed)
@@ -40,7 +43,8 @@ async fn pinned() -> (Running, Upstream, Arc<Mutex<Vec<String>>>) {
     })
     .await;
     let mut config = config();
-    (config.listeners[0].service, config.hosts) = (Some(SERVICE.parse().unwrap()), Default::default());
+    (config.listeners[0].service, config.hosts) =
+        (Some(SERVICE.parse().unwrap()), Default::default());
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[upstream.address])).unwrap();
     (gateway, upstream, paths)
@@ -50,7 +54,11 @@ async fn pinned() -> (Running, Upstream, Arc<Mutex<Vec<String>>>) {
 async fn only_one_chunked_is_a_transfer_coding() {
     let (gateway, upstream, _) = pinned().await;
     for codings in ["chunked\r\nTransfer-Encoding: chunked", "chunked,chunked", "gzip, chunked"] {
-        let answer = gateway.raw(format!("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: {codings}\r\n\r\n0\r\n\r\n")).await;
+        let answer = gateway
+            .raw(format!(
+                "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: {codings}\r\n\r\n0\r\n\r\n"
+            ))
+            .await;
         assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
     }
     assert_eq!(upstream.hits(), 0);
@@ -59,38 +67,54 @@ async fn only_one_chunked_is_a_transfer_coding() {
 #[tokio::test]
 async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
     let named = env::var_os("GROUNDSWELL_TESTDATA").map(PathBuf::from);
-    let folder = named.clone().unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata"));
+    let folder = named
+        .clone()
+        .unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata"));
     let Ok(text) = fs::read_to_string(folder.join("http_desync/cases.json")) else {
         assert_eq!(named, None, "GROUNDSWELL_TESTDATA has no folder http_desync");
-        return eprintln!("SKIPPED: there is no ../shared/testdata/http_desync, and GROUNDSWELL_TESTDATA is not set");
+        return eprintln!(
+            "SKIPPED: there is no ../shared/testdata/http_desync, and GROUNDSWELL_TESTDATA is not set"
+        );
     };
     let all: Value = serde_json::from_str(&text).unwrap();
     let check = async |case: &Value| {
         let ((gateway, upstream, paths), id) = (pinned().await, &case["id"]);
-        let decode = |text: &Value| BASE64_STANDARD.decode(text.as_str().unwrap_or_default()).unwrap();
+        let decode =
+            |text: &Value| BASE64_STANDARD.decode(text.as_str().unwrap_or_default()).unwrap();
         let (head, body) = (
             decode(&case["raw_base64"]),
-            decode(&case["body"]["base64"]).repeat(case["body"]["repeat"].as_u64().unwrap_or(0) as usize),
+            decode(&case["body"]["base64"])
+                .repeat(case["body"]["repeat"].as_u64().unwrap_or(0) as usize),
         );
-        let (last, long) = (&b"GET /last HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"[..], Duration::from_secs(20));
+        let (last, long) = (
+            &b"GET /last HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"[..],
+            Duration::from_secs(20),
+        );
         match case["expected"].as_str().unwrap() {
             "forward" => {
                 let (answer, _) = exchange(&gateway, &[&head, &body, last].concat(), long).await;
-                assert!(answer.matches("HTTP/1.1 200").count() == 2 && paths.lock().unwrap().len() == 2, "{id}: {answer}");
+                assert!(
+                    answer.matches("HTTP/1.1 200").count() == 2 && paths.lock().unwrap().len() == 2,
+                    "{id}: {answer}"
+                );
             }
             "refuse" => {
                 let (answer, has_closed) = exchange(&gateway, &[&head, last].concat(), long).await;
                 assert!(has_closed && upstream.hits() == 0, "{id}: {answer}");
             }
-            // The gateway and the instance agree where it ends if each request that the instance saw has its own answer.
+            // The gateway and the instance agree where it ends if each request that the instance
+            // saw has its own answer.
             _ => {
-                let (answer, has_closed) = exchange(&gateway, &[&head, last].concat(), Duration::from_secs(3)).await;
-                let (seen, answered) = (paths.lock().unwrap().len(), answer.matches("HTTP/1.1 200").count());
+                let (answer, has_closed) =
+                    exchange(&gateway, &[&head, last].concat(), Duration::from_secs(3)).await;
+                let (seen, answered) =
+                    (paths.lock().unwrap().len(), answer.matches("HTTP/1.1 200").count());
                 assert!(seen == answered || !has_closed && seen <= 1, "{id}: {answer}");
             }
         }
     };
-    let cases: Vec<&Value> = all["cases"].as_array().unwrap().iter().filter(|case| case["caveat"].is_null()).collect();
+    let cases: Vec<&Value> =
+        all["cases"].as_array().unwrap().iter().filter(|case| case["caveat"].is_null()).collect();
     for some in cases.chunks(12) {
         futures::future::join_all(some.iter().map(|case| check(case))).await;
     }
@@ -101,16 +125,21 @@ async fn recorded_heads_are_forwarded_or_refused_and_never_split() {
 async fn answer_to_an_upload_that_the_instance_does_not_read_reaches_the_client() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let gateway = Running::start(to(1, &[listener.local_addr().unwrap()])).await;
-    let upload =
-        [format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 30000000\r\n\r\n").into_bytes(), vec![0; 30_000_000]]
-            .concat();
+    let upload = [
+        format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: 30000000\r\n\r\n").into_bytes(),
+        vec![0; 30_000_000],
+    ]
+    .concat();
     let instance = std::thread::spawn(move || {
         let listener = listener.into_std().unwrap();
         listener.set_nonblocking(false).unwrap();
         for mut stream in listener.incoming().flatten().take(30) {
             assert!(std::io::Read::read(&mut stream, &mut [0; 4096]).unwrap() > 0);
-            std::io::Write::write_all(&mut stream, b"HTTP/1.1 401 No\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno")
-                .unwrap();
+            std::io::Write::write_all(
+                &mut stream,
+                b"HTTP/1.1 401 No\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno",
+            )
+            .unwrap();
         }
     });
     for _ in 0..30 {

@@ -8,9 +8,13 @@ use serde_json::Value;
 use super::support::*;
 use crate::{Gateway, GatewayConfig, Listener};
 
-/// Writes a certificate for `name` that ends with `last_year`, and its key, to `path`. Returns the certificate.
+/// Writes a certificate for `name` that ends with `last_year`, and its key, to `path`. Returns the
+/// certificate.
 fn write(path: &Path, name: &str, last_year: i32) -> rcgen::Certificate {
-    let (key, mut params) = (rcgen::KeyPair::generate().unwrap(), rcgen::CertificateParams::new([name.to_owned()]).unwrap());
+    let (key, mut params) = (
+        rcgen::KeyPair::generate().unwrap(),
+        rcgen::CertificateParams::new([name.to_owned()]).unwrap(),
+    );
     params.not_after = rcgen::date_time_ymd(last_year, 12, 31);
     let certificate = params.self_signed(&key).unwrap();
     fs::write(path, certificate.pem() + &key.serialize_pem()).unwrap();
@@ -18,17 +22,27 @@ fn write(path: &Path, name: &str, last_year: i32) -> rcgen::Certificate {
 }
 
 fn with_files(folder: &Path, files: &[&str]) -> GatewayConfig {
-    let mut config = GatewayConfig { data_dir: Some(folder.to_owned()), access_log: Some(folder.join("access.log")), ..config() };
+    let mut config = GatewayConfig {
+        data_dir: Some(folder.to_owned()),
+        access_log: Some(folder.join("access.log")),
+        ..config()
+    };
     config.listeners.push(Listener { tls: true, ..config.listeners[0].clone() });
-    config.certificate_files = files.iter().map(|file| (folder.join(file), folder.join(file))).collect();
+    config.certificate_files =
+        files.iter().map(|file| (folder.join(file), folder.join(file))).collect();
     config
 }
 
 /// The body of `https://HOST/page`, if the gateway serves it with `certificate`.
 async fn visit(gateway: &Running, host: &str, certificate: &rcgen::Certificate) -> Option<String> {
     let client = Client::builder().no_proxy().tls_info(true).resolve(host, gateway.addresses[1]);
-    let client = client.tls_certs_only([Certificate::from_der(certificate.der()).unwrap()]).build().unwrap();
-    let answer = client.get(format!("https://{host}:{}/page?token=secret", gateway.addresses[1].port())).send().await.ok()?;
+    let client =
+        client.tls_certs_only([Certificate::from_der(certificate.der()).unwrap()]).build().unwrap();
+    let answer = client
+        .get(format!("https://{host}:{}/page?token=secret", gateway.addresses[1].port()))
+        .send()
+        .await
+        .ok()?;
     assert_eq!(
         (answer.version(), answer.extensions().get::<TlsInfo>()?.peer_certificate()),
         (Version::HTTP_2, Some(&certificate.der()[..]))
@@ -39,14 +53,20 @@ async fn visit(gateway: &Running, host: &str, certificate: &rcgen::Certificate) 
 #[tokio::test]
 async fn certificate_is_chosen_by_name_and_plain_requests_are_redirected_and_logged() {
     let folder = tempfile::tempdir().unwrap();
-    let upstream =
-        Upstream::start(|request| std::future::ready(reply(request.headers()["x-forwarded-proto"].as_bytes().to_vec()))).await;
-    let certificates = [("a", HOST), ("b", "*.shop.prod")].map(|(file, name)| write(&folder.path().join(file), name, 4000));
+    let upstream = Upstream::start(|request| {
+        std::future::ready(reply(request.headers()["x-forwarded-proto"].as_bytes().to_vec()))
+    })
+    .await;
+    let certificates = [("a", HOST), ("b", "*.shop.prod")]
+        .map(|(file, name)| write(&folder.path().join(file), name, 4000));
     let gateway = Running::with(with_files(folder.path(), &["a", "b"])).await;
     let instances = || vec![instance(upstream.address, "a")];
     gateway
         .table
-        .apply(&table(1, [SERVICE, "shop/prod/api", "blog/prod/web"].map(|key| route(key, instances())).into()))
+        .apply(&table(
+            1,
+            [SERVICE, "shop/prod/api", "blog/prod/web"].map(|key| route(key, instances())).into(),
+        ))
         .unwrap();
 
     assert_eq!(visit(&gateway, HOST, &certificates[0]).await.unwrap(), "https");
@@ -55,13 +75,19 @@ async fn certificate_is_chosen_by_name_and_plain_requests_are_redirected_and_log
     let plain = async |host| {
         gateway.raw(format!("GET /a?b HTTP/1.1\r\nHost: {host}\r\nX-Forwarded-Proto: https\r\nConnection: close\r\n\r\n")).await
     };
-    assert!(plain(HOST).await.contains(&format!("location: https://{HOST}:{}/a?b\r\n", gateway.addresses[1].port())));
+    assert!(
+        plain(HOST)
+            .await
+            .contains(&format!("location: https://{HOST}:{}/a?b\r\n", gateway.addresses[1].port()))
+    );
     assert!(plain("web.blog.prod").await.ends_with("\r\n\r\nhttp"));
 
     let log = || fs::read_to_string(folder.path().join("access.log")).unwrap_or_default();
     until("four lines", || log().lines().count() == 4).await;
     let line: Value = serde_json::from_str(log().lines().next().unwrap()).unwrap();
-    let fields = ["client", "path", "status", "service", "release"].map(|name| line[name].to_string()).join(" ");
+    let fields = ["client", "path", "status", "service", "release"]
+        .map(|name| line[name].to_string())
+        .join(" ");
     assert_eq!(fields, r#""127.0.0.1" "/page" 200 "shop/prod/web" "shop@1""#);
     fs::rename(folder.path().join("access.log"), folder.path().join("rotated")).unwrap();
     plain(HOST).await;
@@ -69,10 +95,15 @@ async fn certificate_is_chosen_by_name_and_plain_requests_are_redirected_and_log
 }
 
 #[tokio::test]
-async fn changed_file_is_served_and_a_bad_or_expired_one_is_reported_while_the_last_good_one_stays() {
+async fn changed_file_is_served_and_a_bad_or_expired_one_is_reported_while_the_last_good_one_stays()
+{
     let folder = tempfile::tempdir().unwrap();
     let (file, config) = (folder.path().join("a"), with_files(folder.path(), &["a"]));
-    assert!(Gateway::bind(config.clone()).await.is_err_and(|error| error.to_string().contains("failed to read")));
+    assert!(
+        Gateway::bind(config.clone())
+            .await
+            .is_err_and(|error| error.to_string().contains("failed to read"))
+    );
     write(&file, HOST, 4000);
     let gateway = Running::with(config.clone()).await;
     let reports = async |gateway: &Running, problem: u8| {
@@ -102,13 +133,22 @@ async fn changed_file_is_served_and_a_bad_or_expired_one_is_reported_while_the_l
 #[tokio::test]
 async fn client_that_is_silent_after_its_handshake_is_closed() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut config, mut roots) = (with_files(folder.path(), &["a"]), rustls::RootCertStore::empty());
+    let (mut config, mut roots) =
+        (with_files(folder.path(), &["a"]), rustls::RootCertStore::empty());
     roots.add(write(&folder.path().join("a"), HOST, 4000).der().clone()).unwrap();
     config.limits.header_read_timeout = swell_model::units::Millis(1000);
     let gateway = Running::with(config).await;
-    let client = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let client =
+        rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     let stream = tokio::net::TcpStream::connect(gateway.addresses[1]).await.unwrap();
-    let mut stream =
-        tokio_rustls::TlsConnector::from(std::sync::Arc::new(client)).connect(HOST.try_into().unwrap(), stream).await.unwrap();
-    within("the end of the connection", tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut Vec::new())).await.ok();
+    let mut stream = tokio_rustls::TlsConnector::from(std::sync::Arc::new(client))
+        .connect(HOST.try_into().unwrap(), stream)
+        .await
+        .unwrap();
+    within(
+        "the end of the connection",
+        tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut Vec::new()),
+    )
+    .await
+    .ok();
 }

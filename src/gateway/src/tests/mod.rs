@@ -1,4 +1,5 @@
-//! A gateway as clients and operators meet it: real sockets on loopback, real hyper servers behind it.
+//! A gateway as clients and operators meet it: real sockets on loopback, real hyper servers behind
+//! it.
 #![allow(clippy::unwrap_used)]
 
 mod clients;

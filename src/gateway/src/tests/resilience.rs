@@ -32,7 +32,8 @@ struct Load {
 
 impl Load {
     fn start(address: SocketAddr, clients_count: usize, with_posts: bool) -> Self {
-        let (stop, done, mut clients) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default(), JoinSet::new());
+        let (stop, done, mut clients) =
+            (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default(), JoinSet::new());
         for number in 0..clients_count {
             let (stop, done, client) = (stop.clone(), done.clone(), client());
             clients.spawn(async move {
@@ -43,7 +44,10 @@ impl Load {
                     }
                     let post = with_posts && turn % 10 == 0;
                     let method = if post { Method::POST } else { Method::GET };
-                    let request = Request::builder().method(&method).uri(format!("http://{address}/")).header("host", HOST);
+                    let request = Request::builder()
+                        .method(&method)
+                        .uri(format!("http://{address}/"))
+                        .header("host", HOST);
                     let body = if post { Full::from("x".repeat(100_000)) } else { Full::default() };
                     match fetch(&client, request.body(body).unwrap()).await {
                         (200, _) => {}
@@ -71,13 +75,17 @@ impl Load {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_fails_while_tables_are_swapped() {
     let mut serving = vec![Upstream::named("x").await, Upstream::named("x").await];
-    let addresses = |set: &[Upstream]| set.iter().map(|upstream| upstream.address).collect::<Vec<_>>();
+    let addresses =
+        |set: &[Upstream]| set.iter().map(|upstream| upstream.address).collect::<Vec<_>>();
     let gateway = Running::start(to(1, &addresses(&serving))).await;
     let load = Load::start(gateway.address(), 8, true);
     for swap in 0..200 {
         let next = vec![Upstream::named("x").await, Upstream::named("x").await];
-        let mut instances: Vec<_> =
-            [addresses(&serving), addresses(&next)].concat().into_iter().map(|address| instance(address, "a")).collect();
+        let mut instances: Vec<_> = [addresses(&serving), addresses(&next)]
+            .concat()
+            .into_iter()
+            .map(|address| instance(address, "a"))
+            .collect();
         instances.iter_mut().take(2).for_each(|old| old.state = InstanceState::Draining);
         let both = table(swap + 2, vec![route(SERVICE, instances)]);
         gateway.table.apply(&both).unwrap();
@@ -104,8 +112,9 @@ async fn no_get_fails_when_an_instance_is_killed() {
     load.reaches(500).await;
     assert_eq!(load.failures().await, Vec::<String>::new());
     let (_, metrics) = gateway.admin("/metrics").await;
-    let ejected =
-        format!("swell_gateway_instance_ejected{{service=\"shop/prod/web\",release=\"shop@1\",address=\"{address}\"}} 1");
+    let ejected = format!(
+        "swell_gateway_instance_ejected{{service=\"shop/prod/web\",release=\"shop@1\",address=\"{address}\"}} 1"
+    );
     assert!(metrics.contains(&ejected), "{metrics}");
 }
 
@@ -113,8 +122,13 @@ async fn no_get_fails_when_an_instance_is_killed() {
 async fn no_request_fails_while_most_targets_are_lost_and_gone() {
     let alive = Upstream::named("alive").await;
     // Nothing listens at the first port.
-    let gone = (1..=8).map(|host| Instance { is_lost: true, ..instance(([127, 0, 0, host], 1).into(), "a") });
-    let gateway = Running::start(table(1, vec![route(SERVICE, gone.chain([instance(alive.address, "b")]).collect())])).await;
+    let gone = (1..=8)
+        .map(|host| Instance { is_lost: true, ..instance(([127, 0, 0, host], 1).into(), "a") });
+    let gateway = Running::start(table(
+        1,
+        vec![route(SERVICE, gone.chain([instance(alive.address, "b")]).collect())],
+    ))
+    .await;
     for _ in 0..10 {
         assert_eq!(gateway.get("/").await, (200, "alive".to_owned()));
     }
@@ -140,10 +154,14 @@ async fn hangs_up() -> (SocketAddr, Arc<AtomicUsize>, JoinHandle<()>) {
 async fn get_is_retried_and_post_is_not_when_connection_breaks() {
     let (good, (bad, hits, task)) = (Upstream::named("good").await, hangs_up().await);
     // The bad one is in the own zone, so it is always tried first until it is left alone.
-    let routes = table(1, vec![route(SERVICE, vec![instance(bad, "a"), instance(good.address, "b")])]);
+    let routes =
+        table(1, vec![route(SERVICE, vec![instance(bad, "a"), instance(good.address, "b")])]);
     let gateway = Running::start(routes).await;
     let send = async |method: Method, body: &'static str| {
-        let request = Request::builder().method(method).uri(format!("http://{}/", gateway.address())).header("host", HOST);
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("http://{}/", gateway.address()))
+            .header("host", HOST);
         fetch(&client(), request.body(Full::from(body)).unwrap()).await
     };
     let (status, body) = send(Method::POST, "order").await;
@@ -154,7 +172,10 @@ async fn get_is_retried_and_post_is_not_when_connection_breaks() {
     assert_eq!((hits.load(SeqCst), good.hits()), (3, 2));
     let (_, metrics) = gateway.admin("/metrics").await;
     let unanswered = "swell_gateway_requests_total{service=\"shop/prod/web\",release=\"shop@1\",class=\"unanswered\"} 3";
-    assert!(metrics.contains(unanswered) && metrics.contains("\nswell_gateway_retries_total 2\n"), "{metrics}");
+    assert!(
+        metrics.contains(unanswered) && metrics.contains("\nswell_gateway_retries_total 2\n"),
+        "{metrics}"
+    );
     task.abort();
 }
 
@@ -162,11 +183,17 @@ async fn get_is_retried_and_post_is_not_when_connection_breaks() {
 async fn post_is_retried_when_no_connection_was_made() {
     let good = Upstream::named("good").await;
     let gone = Upstream::named("gone").await;
-    let routes = table(1, vec![route(SERVICE, vec![instance(gone.address, "a"), instance(good.address, "b")])]);
+    let routes = table(
+        1,
+        vec![route(SERVICE, vec![instance(gone.address, "a"), instance(good.address, "b")])],
+    );
     gone.close().await;
     let gateway = Running::start(routes).await;
     let request = Request::post(format!("http://{}/", gateway.address())).header("host", HOST);
-    assert_eq!(fetch(&client(), request.body(Full::from("x".repeat(200_000))).unwrap()).await, (200, "good".into()));
+    assert_eq!(
+        fetch(&client(), request.body(Full::from("x".repeat(200_000))).unwrap()).await,
+        (200, "good".into())
+    );
 }
 
 #[tokio::test]
@@ -192,7 +219,10 @@ async fn request_succeeds_when_idle_connection_was_closed() {
 #[tokio::test]
 async fn own_zone_is_preferred() {
     let (near, far) = (Upstream::named("near").await, Upstream::named("far").await);
-    let routes = table(1, vec![route(SERVICE, vec![instance(far.address, "b"), instance(near.address, "a")])]);
+    let routes = table(
+        1,
+        vec![route(SERVICE, vec![instance(far.address, "b"), instance(near.address, "a")])],
+    );
     let gateway = Running::start(routes).await;
     for _ in 0..20 {
         assert_eq!(gateway.get("/").await.1, "near");
@@ -230,7 +260,10 @@ async fn stopping_gateway_finishes_requests_and_accepts_none() {
     .await;
     let gateway = Running::start(to(1, &[slow.address])).await;
     let address = gateway.address();
-    let request = Request::get(format!("http://{address}/")).header("host", HOST).body(Full::default()).unwrap();
+    let request = Request::get(format!("http://{address}/"))
+        .header("host", HOST)
+        .body(Full::default())
+        .unwrap();
     let asking = tokio::spawn(async move { fetch(&client(), request).await });
     until("the request being in flight", || slow.in_flight.load(SeqCst) == 1).await;
     gateway.shutdown.cancel();
@@ -253,7 +286,10 @@ async fn stopping_gateway_cuts_requests_after_drain_timeout() {
     config.limits.drain_timeout = Millis(50);
     let gateway = Running::with(config).await;
     gateway.table.apply(&to(1, &[silent.address])).unwrap();
-    let request = Request::get(format!("http://{}/", gateway.address())).header("host", HOST).body(Full::default()).unwrap();
+    let request = Request::get(format!("http://{}/", gateway.address()))
+        .header("host", HOST)
+        .body(Full::default())
+        .unwrap();
     let asking = tokio::spawn(async move { client().request(request).await });
     until("the request being in flight", || silent.in_flight.load(SeqCst) == 1).await;
     gateway.stop().await;

@@ -56,7 +56,11 @@ fn trial(weight: u32, paired: u32) -> Split {
         is_irreversible: false,
         has_fuse: false,
         rounds: 1,
-        phase: SplitPhase::Trial(Trial { overall: shares(weight, paired), regions: BTreeMap::new(), round: Some(round) }),
+        phase: SplitPhase::Trial(Trial {
+            overall: shares(weight, paired),
+            regions: BTreeMap::new(),
+            round: Some(round),
+        }),
     }
 }
 
@@ -87,7 +91,9 @@ fn routes(index: u64, split: &Split, old: Vec<Instance>, new: Vec<Instance>) -> 
 /// The ids of users in `arm`.
 fn users(split: &Split, arm: Arm) -> impl Iterator<Item = String> + use<> {
     let (salt, shares) = (split.salt(), split.at_gateway("").shares);
-    (0..).map(|number: u32| format!("user-{number}")).filter(move |id| shares.arm(User::of(&salt, id.as_bytes())) == arm)
+    (0..)
+        .map(|number: u32| format!("user-{number}"))
+        .filter(move |id| shares.arm(User::of(&salt, id.as_bytes())) == arm)
 }
 
 fn user(split: &Split, arm: Arm) -> String {
@@ -125,8 +131,12 @@ impl Scene {
     }
 
     async fn with(config: GatewayConfig, split: &Split) -> Self {
-        let scene =
-            Self { gateway: Running::with(config).await, client: client(), old: release("old").await, new: release("new").await };
+        let scene = Self {
+            gateway: Running::with(config).await,
+            client: client(),
+            old: release("old").await,
+            new: release("new").await,
+        };
         scene.apply(split);
         scene
     }
@@ -136,7 +146,9 @@ impl Scene {
     }
 
     fn apply_at(&self, split: &Split, old: &[SocketAddr], new: &[SocketAddr]) {
-        let instances = |addresses: &[SocketAddr]| addresses.iter().map(|address| instance(*address, "a")).collect();
+        let instances = |addresses: &[SocketAddr]| {
+            addresses.iter().map(|address| instance(*address, "a")).collect()
+        };
         self.apply_instances(split, instances(old), instances(new));
     }
 
@@ -146,9 +158,13 @@ impl Scene {
     }
 
     async fn request(&self, path: &str, fields: &[(&str, &str)]) -> Response<Incoming> {
-        let request = Request::get(format!("http://{}{path}", self.gateway.address())).header("host", HOST);
-        let request = fields.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        within("an answer", self.client.request(request.body(Full::default()).unwrap())).await.unwrap()
+        let request =
+            Request::get(format!("http://{}{path}", self.gateway.address())).header("host", HOST);
+        let request =
+            fields.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        within("an answer", self.client.request(request.body(Full::default()).unwrap()))
+            .await
+            .unwrap()
     }
 
     /// The body of the answer, which names the instance.
@@ -171,7 +187,8 @@ impl Scene {
 
     /// The requests and errors of the new arm, and those of all other users.
     fn counts(&self) -> [(u64, u64); 2] {
-        <[Figures; 2]>::from(self.report().report.figures(shares(50, 50))).map(|figures| (figures.requests, figures.errors))
+        <[Figures; 2]>::from(self.report().report.figures(shares(50, 50)))
+            .map(|figures| (figures.requests, figures.errors))
     }
 
     /// Lets twenty users of the new arm fail in a row, while the old release answers.
@@ -184,14 +201,20 @@ impl Scene {
 }
 
 async fn text(response: Response<Incoming>) -> String {
-    String::from_utf8_lossy(&within("a body", response.into_body().collect()).await.unwrap().to_bytes()).into_owned()
+    String::from_utf8_lossy(
+        &within("a body", response.into_body().collect()).await.unwrap().to_bytes(),
+    )
+    .into_owned()
 }
 
 #[tokio::test]
 async fn each_arm_has_its_own_instances_while_a_round_runs() {
     let (split, rest) = (trial(20, 50), release("rest").await);
     let scene = Scene::start(&split).await;
-    let (old, new) = (vec![on("one", scene.old.address), on("two", rest.address)], vec![on("one", scene.new.address)]);
+    let (old, new) = (
+        vec![on("one", scene.old.address), on("two", rest.address)],
+        vec![on("one", scene.new.address)],
+    );
     scene.apply_instances(&split, old.clone(), new.clone());
     for (arm, name) in [(Arm::New, "new"), (Arm::Paired, "old"), (Arm::Rest, "rest")] {
         for id in users(&split, arm).take(20) {
@@ -204,7 +227,10 @@ async fn each_arm_has_its_own_instances_while_a_round_runs() {
     assert_eq!(scene.counts(), [(20, 0), (41, 0)]);
 
     scene.apply_instances(&changed(split, |trial| trial.round = None), old, new);
-    within("a paired user reaching an unchanged target", async { while scene.serves(&paired).await != "rest" {} }).await;
+    within("a paired user reaching an unchanged target", async {
+        while scene.serves(&paired).await != "rest" {}
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -219,7 +245,10 @@ async fn rising_weight_only_moves_users_forward() {
                 moved.push(number);
             }
         }
-        assert!(expected.contains(&moved.len()) && before.iter().all(|user| moved.contains(user)), "{weight}: {moved:?}");
+        assert!(
+            expected.contains(&moved.len()) && before.iter().all(|user| moved.contains(user)),
+            "{weight}: {moved:?}"
+        );
     }
 }
 
@@ -243,7 +272,10 @@ async fn gateway_sets_its_cookie_in_both_arms_and_only_during_a_trial() {
         let first = scene.request("/", &[("cookie", "theme=dark")]).await;
         let set = first.headers()["set-cookie"].to_str().unwrap().to_owned();
         let (cookie, attributes) = set.split_once("; ").unwrap();
-        assert_eq!((cookie.strip_prefix("swell_user=").unwrap().len(), attributes), (32, "Path=/; HttpOnly; SameSite=Lax"));
+        assert_eq!(
+            (cookie.strip_prefix("swell_user=").unwrap().len(), attributes),
+            (32, "Path=/; HttpOnly; SameSite=Lax")
+        );
         let second = scene.request("/", &[("cookie", &format!("theme=dark; {cookie}"))]).await;
         assert!(!second.headers().contains_key("set-cookie"));
         assert_eq!(text(first).await, text(second).await);
@@ -274,7 +306,8 @@ async fn address_of_a_user_is_the_peer_or_what_a_trusted_balancer_appended() {
         for host in 0..20 {
             let address = if trust_forwarded { [10, 0, 0, host] } else { [127, 0, 0, 1] };
             let is_new = shares(50, 50).arm(User::of(&split.salt(), &address)) == Arm::New;
-            let served = scene.ask("/", &[("x-forwarded-for", &format!("9.9.9.9, 10.0.0.{host}"))]).await;
+            let served =
+                scene.ask("/", &[("x-forwarded-for", &format!("9.9.9.9, 10.0.0.{host}"))]).await;
             assert_eq!(served, if is_new { "new" } else { "old" });
         }
     }
@@ -286,7 +319,10 @@ async fn tester_reaches_the_new_release_at_any_weight_and_is_not_counted() {
     let (scene, token) = (Scene::start(&split).await, split.preview_token().unwrap());
     assert_eq!(scene.ask("/fail", &[(PREVIEW_HEADER, &token)]).await, "new");
     assert_eq!((scene.counts(), scene.gateway.table.meters().recent()), ([(0, 0); 2], vec![]));
-    assert_eq!(scene.request("/", &[(PREVIEW_HEADER, &token)]).await.headers()["cache-control"], "private, no-store");
+    assert_eq!(
+        scene.request("/", &[(PREVIEW_HEADER, &token)]).await.headers()["cache-control"],
+        "private, no-store"
+    );
     for wrong in ["", &token[1..], &"0".repeat(token.len())] {
         assert_eq!(scene.ask("/", &[(PREVIEW_HEADER, wrong)]).await, "old");
     }
@@ -296,17 +332,30 @@ async fn tester_reaches_the_new_release_at_any_weight_and_is_not_counted() {
         assert!(refused.status() == 503 && text(refused).await.contains(why));
     }
     scene.apply(&withdrawn());
-    assert_eq!(scene.ask("/", &[(PREVIEW_HEADER, &token)]).await, "old", "the token ends with the trial");
+    assert_eq!(
+        scene.ask("/", &[(PREVIEW_HEADER, &token)]).await,
+        "old",
+        "the token ends with the trial"
+    );
 }
 
 #[tokio::test]
 async fn secret_is_neither_shown_nor_readable_by_others() {
     let (folder, split) = (tempfile::tempdir().unwrap(), trial(5, 100));
-    let scene = Scene::with(GatewayConfig { table_file: Some(folder.path().join("routes")), ..config() }, &split).await;
+    let scene = Scene::with(
+        GatewayConfig { table_file: Some(folder.path().join("routes")), ..config() },
+        &split,
+    )
+    .await;
     let shown: RouteTable = serde_json::from_str(&scene.gateway.admin("/routes").await.1).unwrap();
-    assert_eq!(shown.services().values().next().unwrap().split.as_deref(), Some(&Split { secret: Digest::default(), ..split }));
+    assert_eq!(
+        shown.services().values().next().unwrap().split.as_deref(),
+        Some(&Split { secret: Digest::default(), ..split })
+    );
     scene.gateway.stop().await;
-    let modes = std::fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().metadata().unwrap().mode() & 0o777);
+    let modes = std::fs::read_dir(folder.path())
+        .unwrap()
+        .map(|file| file.unwrap().metadata().unwrap().mode() & 0o777);
     assert_eq!(modes.collect::<Vec<_>>(), [0o600; 2]);
 }
 
@@ -314,7 +363,9 @@ async fn secret_is_neither_shown_nor_readable_by_others() {
 async fn neither_ejection_nor_retry_reaches_an_idle_release() {
     let scene = Scene::start(&trial(0, 100)).await;
     let (old, new) = (scene.old.address, scene.new.address);
-    for (split, old, new) in [(trial(0, 100), gone(1), new), (withdrawn(), gone(2), new), (complete(), old, gone(3))] {
+    for (split, old, new) in
+        [(trial(0, 100), gone(1), new), (withdrawn(), gone(2), new), (complete(), old, gone(3))]
+    {
         scene.apply_at(&split, &[old], &[new]);
         for _ in 0..10 {
             assert_eq!(scene.request("/", &[]).await.status(), 503);
@@ -403,7 +454,9 @@ async fn fuse_takes_all_users_from_a_broken_release_until_its_trial_ends() {
     let (_, metrics) = scene.gateway.admin("/metrics").await;
     for (gauge, value) in [("fuse_blown", "1"), ("split_weight", "0.5")] {
         assert!(
-            metrics.contains(&format!("swell_gateway_{gauge}{{service=\"{SERVICE}\",release=\"shop@2\"}} {value}\n")),
+            metrics.contains(&format!(
+                "swell_gateway_{gauge}{{service=\"{SERVICE}\",release=\"shop@2\"}} {value}\n"
+            )),
             "{metrics}"
         );
     }
@@ -428,22 +481,33 @@ async fn totals_last_for_a_bake_and_marks_for_a_round() {
     let split = trial(50, 50);
     scene.apply(&split);
     scene.ask("/fail", &[(USER, &user(&split, Arm::New))]).await;
-    let marks = || serde_json::to_value(scene.report().report).unwrap()["marks"].as_array().unwrap().len();
+    let marks =
+        || serde_json::to_value(scene.report().report).unwrap()["marks"].as_array().unwrap().len();
     scene.apply(&split);
     assert_eq!((scene.counts()[0], marks()), ((1, 1), 1));
     scene.apply(&Split { rounds: 2, ..split.clone() });
     assert_eq!((scene.counts()[0], marks(), scene.report().round), ((1, 1), 0, 2));
-    scene.apply(&changed(Split { rounds: 3, ..split }, |trial| trial.round.as_mut().unwrap().first = 3));
+    scene.apply(&changed(Split { rounds: 3, ..split }, |trial| {
+        trial.round.as_mut().unwrap().first = 3
+    }));
     assert_eq!(scene.counts()[0], (0, 0));
-    assert_eq!(scene.report().report.figures(shares(100, 100)).1.requests, 1, "the baseline is the old release's past");
+    assert_eq!(
+        scene.report().report.figures(shares(100, 100)).1.requests,
+        1,
+        "the baseline is the old release's past"
+    );
 }
 
 #[tokio::test]
 async fn abandoned_request_counts_with_its_latency_in_the_bake_that_routed_it() {
     let scene = Scene::start(&trial(100, 100)).await;
     let hang = async || {
-        let (hits, mut stream) = (scene.new.hits(), TcpStream::connect(scene.gateway.address()).await.unwrap());
-        stream.write_all(format!("GET /hang HTTP/1.1\r\nhost: {HOST}\r\n\r\n").as_bytes()).await.unwrap();
+        let (hits, mut stream) =
+            (scene.new.hits(), TcpStream::connect(scene.gateway.address()).await.unwrap());
+        stream
+            .write_all(format!("GET /hang HTTP/1.1\r\nhost: {HOST}\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
         until("the request arriving", || scene.new.hits.load(SeqCst) > hits).await;
         stream
     };
@@ -452,8 +516,10 @@ async fn abandoned_request_counts_with_its_latency_in_the_bake_that_routed_it() 
     let later = hang().await;
     sleep(Duration::from_millis(100)).await;
     drop((earlier, later));
-    until("both requests ending", || scene.gateway.table.meters().recent().iter().any(|recent| recent.totals.requests == 2))
-        .await;
+    until("both requests ending", || {
+        scene.gateway.table.meters().recent().iter().any(|recent| recent.totals.requests == 2)
+    })
+    .await;
     until("the request being recorded", || scene.figures().requests > 0).await;
     let Figures { requests, errors, p50_us, .. } = scene.figures();
     assert!((requests, errors) == (1, 0) && p50_us > Some(90_000), "{:?}", scene.figures());
@@ -463,7 +529,12 @@ async fn abandoned_request_counts_with_its_latency_in_the_bake_that_routed_it() 
 async fn slow_upload_does_not_count_as_latency() {
     let scene = Scene::start(&trial(100, 100)).await;
     let mut stream = TcpStream::connect(scene.gateway.address()).await.unwrap();
-    stream.write_all(format!("POST / HTTP/1.1\r\nhost: {HOST}\r\ncontent-length: 2\r\n\r\na").as_bytes()).await.unwrap();
+    stream
+        .write_all(
+            format!("POST / HTTP/1.1\r\nhost: {HOST}\r\ncontent-length: 2\r\n\r\na").as_bytes(),
+        )
+        .await
+        .unwrap();
     sleep(Duration::from_secs(3)).await;
     stream.write_all(b"b").await.unwrap();
     until("the request being recorded", || scene.figures().requests == 1).await;
@@ -472,7 +543,8 @@ async fn slow_upload_does_not_count_as_latency() {
 
 #[tokio::test]
 async fn answer_that_breaks_off_is_a_failure() {
-    let (scene, listener) = (Scene::start(&trial(100, 100)).await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let (scene, listener) =
+        (Scene::start(&trial(100, 100)).await, TcpListener::bind("127.0.0.1:0").await.unwrap());
     scene.apply_at(&trial(100, 100), &[], &[listener.local_addr().unwrap()]);
     let instance = async {
         let (mut stream, _) = listener.accept().await.unwrap();
@@ -489,7 +561,9 @@ async fn servers_hear_of_every_trial_of_a_blown_fuse_and_of_recent_traffic() {
     let servers = Some(Servers::local(vec![address.to_string()], "secret").unwrap());
     let split = Split { has_fuse: true, ..trial(50, 50) };
     let between_rounds = changed(split.clone(), |trial| trial.round = None);
-    let scene = Scene::with(GatewayConfig { servers, region: "eu".into(), ..config() }, &between_rounds).await;
+    let scene =
+        Scene::with(GatewayConfig { servers, region: "eu".into(), ..config() }, &between_rounds)
+            .await;
     let (mut session, hello) = server.session().await;
     assert_eq!(hello.region, "eu");
     let quiet = TrialReport {
@@ -510,9 +584,16 @@ async fn servers_hear_of_every_trial_of_a_blown_fuse_and_of_recent_traffic() {
     let listen = async {
         while blown.is_none() || recent != expected {
             match session.next().await {
-                GatewayToServer::Trials(trials) => blown = trials.into_iter().find(|trial| trial.is_fuse_blown),
+                GatewayToServer::Trials(trials) => {
+                    blown = trials.into_iter().find(|trial| trial.is_fuse_blown)
+                }
                 GatewayToServer::Recent(all) => {
-                    recent = all.iter().map(|one| (one.release.to_string(), one.totals.requests, one.totals.errors)).collect();
+                    recent = all
+                        .iter()
+                        .map(|one| {
+                            (one.release.to_string(), one.totals.requests, one.totals.errors)
+                        })
+                        .collect();
                 }
                 _ => {}
             }
@@ -520,7 +601,10 @@ async fn servers_hear_of_every_trial_of_a_blown_fuse_and_of_recent_traffic() {
     };
     within("the reports", listen).await;
     let blown = blown.unwrap();
-    assert!(blown.watched > Millis(0) && blown.report.figures(shares(50, 50)).0.errors == 20, "{blown:?}");
+    assert!(
+        blown.watched > Millis(0) && blown.report.figures(shares(50, 50)).0.errors == 20,
+        "{blown:?}"
+    );
     scene.apply(&withdrawn());
     assert_eq!(scene.gateway.table.load().trials().count(), 0);
 }

@@ -90,7 +90,9 @@ async fn routes_count_as_saved_when_they_are_on_disk() {
     session.route(&first).await;
     session.route(&to(4, &[])).await;
     std::fs::remove_file(folder.path().join("state")).unwrap();
-    let GatewayToServer::Saved { state_version } = session.receive().await else { panic!("its routes are not saved") };
+    let GatewayToServer::Saved { state_version } = session.receive().await else {
+        panic!("its routes are not saved")
+    };
     assert_eq!(state_version.index, 4, "tried again, with the newest routes");
     assert_eq!(table_file::load(&path).unwrap().unwrap().table.state_version, state_version);
     gateway.stop().await;
@@ -139,7 +141,10 @@ impl Session {
     }
 
     pub async fn next(&mut self) -> GatewayToServer {
-        let Message::Binary(bytes) = within("a message", self.0.next()).await.unwrap().unwrap() else { panic!("not binary") };
+        let Message::Binary(bytes) = within("a message", self.0.next()).await.unwrap().unwrap()
+        else {
+            panic!("not binary")
+        };
         rmp_serde::from_slice(&bytes).unwrap()
     }
 
@@ -147,7 +152,9 @@ impl Session {
     async fn receive(&mut self) -> GatewayToServer {
         loop {
             match self.next().await {
-                GatewayToServer::Heartbeat | GatewayToServer::Trials(_) | GatewayToServer::Recent(_) => {}
+                GatewayToServer::Heartbeat
+                | GatewayToServer::Trials(_)
+                | GatewayToServer::Recent(_) => {}
                 message => return message,
             }
         }
@@ -156,11 +163,16 @@ impl Session {
     /// Sends all of `routes` and waits until the gateway obeys them.
     pub async fn route(&mut self, routes: &RouteTable) {
         self.send(ServerToGateway::Routes(RouteUpdate::snapshot(routes))).await;
-        assert_eq!(self.receive().await, GatewayToServer::Routed { state_version: routes.state_version });
+        assert_eq!(
+            self.receive().await,
+            GatewayToServer::Routed { state_version: routes.state_version }
+        );
     }
 
     async fn closed(mut self) {
-        let ended = within("the end of the session", async { while let Some(Ok(_)) = self.0.next().await {} });
+        let ended = within("the end of the session", async {
+            while let Some(Ok(_)) = self.0.next().await {}
+        });
         ended.await;
     }
 }
@@ -184,8 +196,14 @@ async fn routes_come_from_whichever_server_answers() {
     let gateway = gateway_of(&[closed.local_addr().unwrap(), address]).await;
 
     let (mut session, hello) = server.session().await;
-    assert_eq!((hello.version, hello.name.as_str(), hello.zone.as_str()), (PROTOCOL_VERSION, "edge-1", "a"));
-    assert_eq!((hello.state_version.index, hello.hash, &hello.serves), (0, RoutesHash::default(), &ServedServices::All));
+    assert_eq!(
+        (hello.version, hello.name.as_str(), hello.zone.as_str()),
+        (PROTOCOL_VERSION, "edge-1", "a")
+    );
+    assert_eq!(
+        (hello.state_version.index, hello.hash, &hello.serves),
+        (0, RoutesHash::default(), &ServedServices::All)
+    );
     assert_eq!(hello.addresses, gateway.addresses);
     let third = to(3, &[upstream.address]);
     session.route(&third).await;
@@ -193,7 +211,10 @@ async fn routes_come_from_whichever_server_answers() {
 
     drop(session);
     let (session, again) = server.session().await;
-    assert_eq!((again.state_version, again.hash, again.gateway), (third.state_version, third.hash(), hello.gateway));
+    assert_eq!(
+        (again.state_version, again.hash, again.gateway),
+        (third.state_version, third.hash(), hello.gateway)
+    );
     assert_eq!(gateway.get("/").await.0, 200, "the gateway serves between sessions");
     drop(session);
     let (mut session, _) = server.session().await;
@@ -212,11 +233,17 @@ async fn update_that_does_not_fit_is_answered_with_a_wish_for_all_routes() {
     let (mut session, _) = server.session().await;
     session.route(&to(3, &[])).await;
     let latest = to(5, &["127.0.0.1:9".parse().unwrap()]);
-    let delta = |from: &RouteTable| RouteUpdate { from: Some(from.state_version), ..RouteUpdate::snapshot(&latest) };
+    let delta = |from: &RouteTable| RouteUpdate {
+        from: Some(from.state_version),
+        ..RouteUpdate::snapshot(&latest)
+    };
     session.send(ServerToGateway::Routes(delta(&to(4, &[])))).await;
     assert_eq!(session.receive().await, GatewayToServer::SnapshotWanted);
     session.send(ServerToGateway::Routes(delta(&to(3, &[])))).await;
-    assert_eq!(session.receive().await, GatewayToServer::Routed { state_version: latest.state_version });
+    assert_eq!(
+        session.receive().await,
+        GatewayToServer::Routed { state_version: latest.state_version }
+    );
     assert_eq!(gateway.table.routes(), latest);
     gateway.stop().await;
 }

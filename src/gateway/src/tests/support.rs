@@ -1,4 +1,5 @@
-//! Support of the tests: instances that can be closed or killed, a gateway that stops when dropped, and clients.
+//! Support of the tests: instances that can be closed or killed, a gateway that stops when dropped,
+//! and clients.
 
 use std::{
     collections::BTreeMap,
@@ -60,11 +61,16 @@ pub fn table(index: u64, services: Vec<(ServiceKey, Arc<ServiceRoute>)>) -> Rout
 
 /// A table with one service at these addresses.
 pub fn to(index: u64, addresses: &[SocketAddr]) -> RouteTable {
-    table(index, vec![route(SERVICE, addresses.iter().map(|address| instance(*address, "a")).collect())])
+    table(
+        index,
+        vec![route(SERVICE, addresses.iter().map(|address| instance(*address, "a")).collect())],
+    )
 }
 
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    timeout(WAIT_MAX, future).await.unwrap_or_else(|_| panic!("{what} took longer than {WAIT_MAX:?}"))
+    timeout(WAIT_MAX, future)
+        .await
+        .unwrap_or_else(|_| panic!("{what} took longer than {WAIT_MAX:?}"))
 }
 
 pub async fn until(what: &str, condition: impl Fn() -> bool) {
@@ -107,13 +113,19 @@ impl Upstream {
     {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (hits, in_flight, stop) = (Arc::<AtomicUsize>::default(), Arc::<AtomicUsize>::default(), CancellationToken::new());
-        let (counted, flying, stopped, handler) = (hits.clone(), in_flight.clone(), stop.clone(), Arc::new(handler));
+        let (hits, in_flight, stop) = (
+            Arc::<AtomicUsize>::default(),
+            Arc::<AtomicUsize>::default(),
+            CancellationToken::new(),
+        );
+        let (counted, flying, stopped, handler) =
+            (hits.clone(), in_flight.clone(), stop.clone(), Arc::new(handler));
         let task = tokio::spawn(async move {
             let graceful = GracefulShutdown::new();
             let mut connections = JoinSet::new();
             while let Some(Ok((stream, _))) = stopped.run_until_cancelled(listener.accept()).await {
-                let (watcher, counted, flying, handler) = (graceful.watcher(), counted.clone(), flying.clone(), handler.clone());
+                let (watcher, counted, flying, handler) =
+                    (graceful.watcher(), counted.clone(), flying.clone(), handler.clone());
                 connections.spawn(async move {
                     let service = service_fn(|request| {
                         counted.fetch_add(1, SeqCst);
@@ -126,7 +138,12 @@ impl Upstream {
                         }
                     });
                     let builder = auto::Builder::new(TokioExecutor::new());
-                    watcher.watch(builder.serve_connection_with_upgrades(TokioIo::new(stream), service)).await.ok();
+                    watcher
+                        .watch(
+                            builder.serve_connection_with_upgrades(TokioIo::new(stream), service),
+                        )
+                        .await
+                        .ok();
                 });
             }
             drop(listener);
@@ -170,7 +187,8 @@ impl Running {
 
     pub async fn with(config: GatewayConfig) -> Self {
         let gateway = Gateway::bind(config).await.unwrap();
-        let (addresses, admin, table) = (gateway.addresses(), gateway.admin_address().unwrap(), gateway.table_handle());
+        let (addresses, admin, table) =
+            (gateway.addresses(), gateway.admin_address().unwrap(), gateway.table_handle());
         let shutdown = CancellationToken::new();
         let task = tokio::spawn(gateway.run(shutdown.clone()));
         Self { addresses, admin, table, shutdown, task }
@@ -191,7 +209,11 @@ impl Running {
     }
 
     pub async fn admin(&self, path: &str) -> (u16, String) {
-        fetch(&client(), Request::get(format!("http://{}{path}", self.admin)).body(Full::default()).unwrap()).await
+        fetch(
+            &client(),
+            Request::get(format!("http://{}{path}", self.admin)).body(Full::default()).unwrap(),
+        )
+        .await
     }
 
     /// Sends exactly these bytes and returns all that the gateway sends until it closes.

@@ -21,7 +21,11 @@ async fn dropped_command_may_clean_up_and_is_killed_when_it_does_not_end() {
         shell.files[0] = held;
         shell.spawn().await.unwrap().group
     };
-    let tidy = start("touch lock; trap 'rm lock; exit' TERM; touch tidy; while :; do sleep 0.05; done", None).await;
+    let tidy = start(
+        "touch lock; trap 'rm lock; exit' TERM; touch tidy; while :; do sleep 0.05; done",
+        None,
+    )
+    .await;
     until("it runs", || there("tidy")).await;
     drop(tidy);
     until("it removes its lock", || !there("lock")).await;
@@ -29,10 +33,14 @@ async fn dropped_command_may_clean_up_and_is_killed_when_it_does_not_end() {
     // Its child holds the pipe as long as it lives.
     let (alive, held) = std::os::unix::net::UnixStream::pair().unwrap();
     alive.set_nonblocking(true).unwrap();
-    let stubborn = start("trap '' TERM; touch stubborn; sleep 1000; sleep 1000", Some(held.into())).await;
+    let stubborn =
+        start("trap '' TERM; touch stubborn; sleep 1000; sleep 1000", Some(held.into())).await;
     until("it runs", || there("stubborn")).await;
     drop(stubborn);
-    until("it is killed with its child", || matches!(std::io::Read::read(&mut &alive, &mut [0]), Ok(0))).await;
+    until("it is killed with its child", || {
+        matches!(std::io::Read::read(&mut &alive, &mut [0]), Ok(0))
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -43,7 +51,10 @@ async fn command_does_not_start_when_confining_it_fails_or_its_program_is_missin
     };
     // SAFETY: the step does nothing.
     let confine = Some(unsafe { crate::vfork::BeforeExec::new(|| Err(nix::Error::EPERM)) });
-    assert_eq!(kind(Prepared { confine, ..Command::new("/bin/true").into() }).await, io::ErrorKind::PermissionDenied);
+    assert_eq!(
+        kind(Prepared { confine, ..Command::new("/bin/true").into() }).await,
+        io::ErrorKind::PermissionDenied
+    );
     assert_eq!(kind(Command::new("/missing").into()).await, io::ErrorKind::NotFound);
 }
 
@@ -58,27 +69,47 @@ async fn killed_command_gives_no_answer() {
 /// Tries from within `git` what a program that took it over would.
 async fn assert_confined(git: &Git) {
     let dir = tempfile::tempdir().unwrap();
-    let [own, shown, other] = ["own.git", "shown.git", "other.git"].map(|name| dir.path().join(name));
+    let [own, shown, other] =
+        ["own.git", "shown.git", "other.git"].map(|name| dir.path().join(name));
     for git_dir in [&own, &shown, &other] {
         git.init(git_dir, "main").await.unwrap();
     }
     let succeeds = async |script: &str| {
         let alias = format!("alias.attack=!cd {} && {script}", own.display());
-        git.command("attacking").in_repository(&own).reading(&shown).args(["-c", &alias, "attack"]).run().await.unwrap().success
+        git.command("attacking")
+            .in_repository(&own)
+            .reading(&shown)
+            .args(["-c", &alias, "attack"])
+            .run()
+            .await
+            .unwrap()
+            .success
     };
     assert!(succeeds("cat ../shown.git/HEAD > copy && ln -s ../other.git/HEAD link").await);
     let (us, listener) = (std::process::id(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let mut attacks =
-        ["cat link", "touch ../other.git/x", "touch ../x", "cat /etc/shadow", "chown 1 copy"].map(String::from).to_vec();
+        ["cat link", "touch ../other.git/x", "touch ../x", "cat /etc/shadow", "chown 1 copy"]
+            .map(String::from)
+            .to_vec();
     attacks.extend([format!("cat /proc/{us}/environ"), "git ls-remote ../shown.git".to_owned()]);
     if git.confinement.jail.is_some() {
-        attacks
-            .extend(["test $(id -u) = 0", "id -G | grep -w 0", "test -e ../other.git", "unshare --user true"].map(String::from));
+        attacks.extend(
+            [
+                "test $(id -u) = 0",
+                "id -G | grep -w 0",
+                "test -e ../other.git",
+                "unshare --user true",
+            ]
+            .map(String::from),
+        );
         attacks.push(format!("kill -0 {us}"));
     }
     if git.confinement.has_landlock {
         let port = listener.local_addr().unwrap().port();
-        attacks.extend(["touch ../shown.git/x".to_owned(), format!("bash -c ': </dev/tcp/127.0.0.1/{port}'")]);
+        attacks.extend([
+            "touch ../shown.git/x".to_owned(),
+            format!("bash -c ': </dev/tcp/127.0.0.1/{port}'"),
+        ]);
     }
     for attack in attacks {
         assert!(!succeeds(&attack).await, "{attack}");
@@ -113,11 +144,17 @@ async fn tree_of_a_billion_paths_ends_at_the_bound_of_memory() {
     let (git, git_dir) = (Git::with_config_in(dir.path()).await.unwrap(), dir.path().join("x.git"));
     git.init(&git_dir, "main").await.unwrap();
     let tree = async |kind: &str, id: &str, count: u32| -> CommitId {
-        let entries: String = (0..count).map(|name| format!("{kind} {id}\t{name:0>200}\n")).collect();
-        let made = git.command("making a tree").in_repository(&git_dir).args(["mktree", "--missing"]).stdin(entries);
+        let entries: String =
+            (0..count).map(|name| format!("{kind} {id}\t{name:0>200}\n")).collect();
+        let made = git
+            .command("making a tree")
+            .in_repository(&git_dir)
+            .args(["mktree", "--missing"])
+            .stdin(entries);
         String::from_utf8(made.run_ok().await.unwrap()).unwrap().trim().parse().unwrap()
     };
-    let (empty, mut bomb) = (tree("", "", 0).await, tree("100644 blob", &"1".repeat(40), 1000).await);
+    let (empty, mut bomb) =
+        (tree("", "", 0).await, tree("100644 blob", &"1".repeat(40), 1000).await);
     for _ in 0..2 {
         bomb = tree("040000 tree", bomb.as_str(), 1000).await;
     }

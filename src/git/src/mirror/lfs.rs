@@ -1,5 +1,5 @@
-//! Files in Git LFS, by a confined `git-lfs`. Their objects are kept in the mirror of the address that they came from, within its bound.
-//! Knows nothing of which addresses are allowed.
+//! Files in Git LFS, by a confined `git-lfs`. Their objects are kept in the mirror of the address
+//! that they came from, within its bound. Knows nothing of which addresses are allowed.
 
 use std::path::Path;
 
@@ -11,7 +11,8 @@ use crate::{
 };
 use swell_model::repository::CommitId;
 
-const SMUDGE: [&str; 4] = ["-c", "filter.lfs.process=git-lfs filter-process", "-c", "filter.lfs.required=true"];
+const SMUDGE: [&str; 4] =
+    ["-c", "filter.lfs.process=git-lfs filter-process", "-c", "filter.lfs.required=true"];
 
 /// Lets `git status` in a build find the files unchanged.
 const CLEAN: &str = "[filter \"lfs\"]\n\tclean = git-lfs clean -- %f\n";
@@ -19,33 +20,45 @@ const CLEAN: &str = "[filter \"lfs\"]\n\tclean = git-lfs clean -- %f\n";
 impl Mirror {
     /// Whether the checkout at the canonical path `tree` has files in LFS. Errors: `Failed`.
     pub async fn has_lfs_files(&self, tree: &Path) -> Result<bool, GitError> {
-        let list = self.in_tree("looking for LFS files", tree).envs([("GIT_LITERAL_PATHSPECS", "0")]);
-        match list.args(["ls-files", "--", ":(attr:filter=lfs)"]).stdout_bytes_max(0).run_ok().await {
+        let list =
+            self.in_tree("looking for LFS files", tree).envs([("GIT_LITERAL_PATHSPECS", "0")]);
+        match list.args(["ls-files", "--", ":(attr:filter=lfs)"]).stdout_bytes_max(0).run_ok().await
+        {
             Err(GitError::TooLarge { .. }) => Ok(true),
             none => none.map(|_| false),
         }
     }
 
-    /// The unchecked address of an LFS server that the commit's `.lfsconfig` names. Errors: `Unusable`, `TooLarge`.
-    pub async fn lfs_url(&self, commit: &CommitId, tree: &Path) -> Result<Option<String>, GitError> {
+    /// The unchecked address of an LFS server that the commit's `.lfsconfig` names. Errors:
+    /// `Unusable`, `TooLarge`.
+    pub async fn lfs_url(
+        &self,
+        commit: &CommitId,
+        tree: &Path,
+    ) -> Result<Option<String>, GitError> {
         Ok(self.settings_in(commit, tree, ".lfsconfig").await?.remove("lfs.url"))
     }
 
-    /// Replaces the pointers in the checkout at `tree` by files from this mirror's address, which is that of an LFS server if
-    /// `is_lfs_url`, else of a repository.
+    /// Replaces the pointers in the checkout at `tree` by files from this mirror's address, which
+    /// is that of an LFS server if `is_lfs_url`, else of a repository.
     ///
     /// Errors: `Lfs`, `Unreachable`, `TooLarge`, `TimedOut`, `Failed`.
     pub async fn fill_lfs_files(&self, tree: &Path, is_lfs_url: bool) -> Result<(), GitError> {
         let _one_at_a_time = self.turns.fetching.acquire().await.ok();
         let had_objects = tokio::fs::try_exists(self.git_dir.join("lfs")).await.unwrap_or(false);
         match self.fetch_lfs(tree, is_lfs_url).await {
-            // The failed fetch removed the objects of earlier commits, so this commit's alone may fit.
-            Err(GitError::TooLarge { .. }) if had_objects => self.fetch_lfs(tree, is_lfs_url).await?,
+            // The failed fetch removed the objects of earlier commits, so this commit's alone may
+            // fit.
+            Err(GitError::TooLarge { .. }) if had_objects => {
+                self.fetch_lfs(tree, is_lfs_url).await?
+            }
             fetched => fetched?,
         }
-        // Without its index git writes every file anew. The process that writes has neither network nor credential.
+        // Without its index git writes every file anew. The process that writes has neither network
+        // nor credential.
         files::remove(&tree.join(".git/index")).await?;
-        let checkout = self.with_lfs_objects("checking out LFS files", tree).writing(tree).args(SMUDGE);
+        let checkout =
+            self.with_lfs_objects("checking out LFS files", tree).writing(tree).args(SMUDGE);
         checkout.args(["checkout", "--quiet", "--force", "--detach", "HEAD"]).run_ok().await?;
         files::append(&tree.join(".git/config"), CLEAN.to_owned()).await
     }
@@ -54,9 +67,13 @@ impl Mirror {
         let objects = self.git_dir.join("lfs");
         tokio::fs::create_dir_all(&objects).await.map_err(GitError::io("create", &objects))?;
         // What is granted must not be a link that git left.
-        files::run_blocking("open", &objects, |objects| files::open(objects, nix::fcntl::OFlag::O_DIRECTORY).map(drop)).await?;
+        files::run_blocking("open", &objects, |objects| {
+            files::open(objects, nix::fcntl::OFlag::O_DIRECTORY).map(drop)
+        })
+        .await?;
         self.git.hand_over(&objects)?;
-        let fetch = self.remote.reach_lfs(self.with_lfs_objects("fetching LFS files", tree), is_lfs_url);
+        let fetch =
+            self.remote.reach_lfs(self.with_lfs_objects("fetching LFS files", tree), is_lfs_url);
         let output = self.within_size(fetch.args(["lfs", "fetch", "origin", "HEAD"]).run()).await;
         if let Err(GitError::TooLarge { .. }) = output {
             files::remove(&objects).await?;
@@ -71,7 +88,11 @@ impl Mirror {
 
     fn with_lfs_objects(&self, what: &str, tree: &Path) -> Invocation {
         let objects = self.git_dir.join("lfs");
-        let command = self.in_tree(what, tree).writing(&objects).timeout(NETWORK_TIMEOUT).envs([("TMPDIR", &objects)]);
+        let command = self
+            .in_tree(what, tree)
+            .writing(&objects)
+            .timeout(NETWORK_TIMEOUT)
+            .envs([("TMPDIR", &objects)]);
         command.args(["-c".to_owned(), format!("lfs.storage={}", objects.display())])
     }
 }

@@ -1,4 +1,5 @@
-//! The mirrors as one pipeline sees them: with its deploy keys and tokens. Knows nothing of how secrets are kept.
+//! The mirrors as one pipeline sees them: with its deploy keys and tokens. Knows nothing of how
+//! secrets are kept.
 
 use std::sync::Arc;
 
@@ -15,14 +16,21 @@ impl Mirrors {
         Self { secrets: Some(secrets), ..self }
     }
 
-    /// The same mirrors with the login for the source of `pipeline`, as its secret is now. Errors: `Login`.
+    /// The same mirrors with the login for the source of `pipeline`, as its secret is now. Errors:
+    /// `Login`.
     pub async fn for_pipeline(&self, pipeline: &Pipeline) -> Result<Self, GitError> {
-        let (Some(login), Some(secrets)) = (pipeline.source_login(), &self.secrets) else { return Ok(self.clone()) };
+        let (Some(login), Some(secrets)) = (pipeline.source_login(), &self.secrets) else {
+            return Ok(self.clone());
+        };
         let value = secrets.open(&login.secret, login.purpose(&pipeline.name)).await;
-        self.with_logins(vec![(login.clone(), value.map_err(|error| GitError::Login(Box::new(error)))?)])
+        self.with_logins(vec![(
+            login.clone(),
+            value.map_err(|error| GitError::Login(Box::new(error)))?,
+        )])
     }
 
-    /// The same mirrors with `logins`, which come before the operator's credentials. Errors: `Address`.
+    /// The same mirrors with `logins`, which come before the operator's credentials. Errors:
+    /// `Address`.
     pub fn with_logins(&self, logins: OpenLogins) -> Result<Self, GitError> {
         Ok(Self { sources: Arc::new(self.sources.with_logins(logins)?), ..self.clone() })
     }

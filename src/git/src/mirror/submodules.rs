@@ -1,5 +1,5 @@
-//! Finds the submodules of a commit. Git never follows one itself: each is fetched into a mirror, like any source. Knows nothing of which
-//! addresses are allowed.
+//! Finds the submodules of a commit. Git never follows one itself: each is fetched into a mirror,
+//! like any source. Knows nothing of which addresses are allowed.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -13,16 +13,29 @@ use swell_model::{pipeline::submodule::Submodule, repository::CommitId};
 const SETTINGS_BYTES_MAX: usize = 128 << 10;
 
 impl Mirror {
-    /// The submodules of `commit`, which is checked out at the canonical path `tree`, but for those with `update = none`.
+    /// The submodules of `commit`, which is checked out at the canonical path `tree`, but for those
+    /// with `update = none`.
     ///
     /// Errors: `Unusable`, `TooLarge`, `Failed`.
-    pub async fn submodules(&self, commit: &CommitId, tree: &Path) -> Result<Vec<Submodule>, GitError> {
+    pub async fn submodules(
+        &self,
+        commit: &CommitId,
+        tree: &Path,
+    ) -> Result<Vec<Submodule>, GitError> {
         let settings = self.settings_in(commit, tree, ".gitmodules").await?;
         let mut urls = BTreeMap::new();
-        for (section, path) in settings.iter().filter_map(|(key, path)| Some((key.strip_suffix(".path")?, path.as_str()))) {
-            let value = |key: &str| settings.get(&format!("{section}.{key}")).cloned().unwrap_or_default();
-            if path.split('/').any(|part| matches!(part, "" | "." | ".." | ".git")) || path.contains(char::is_control) {
-                return Err(GitError::Unusable("`.gitmodules` has a path that is not a folder of the repository".to_owned()));
+        for (section, path) in settings
+            .iter()
+            .filter_map(|(key, path)| Some((key.strip_suffix(".path")?, path.as_str())))
+        {
+            let value =
+                |key: &str| settings.get(&format!("{section}.{key}")).cloned().unwrap_or_default();
+            if path.split('/').any(|part| matches!(part, "" | "." | ".." | ".git"))
+                || path.contains(char::is_control)
+            {
+                return Err(GitError::Unusable(
+                    "`.gitmodules` has a path that is not a folder of the repository".to_owned(),
+                ));
             }
             if value("update") != "none" {
                 urls.insert(path, value("url"));
@@ -33,25 +46,42 @@ impl Mirror {
         }
         // So that `git submodule update --init` in a build finds nothing left to do.
         files::append(&tree.join(".git/config"), "[submodule]\n\tactive = .\n".to_owned()).await?;
-        let list = self.local("looking for submodules").args(["ls-tree", "-z", "--full-tree", commit.as_str(), "--"]);
+        let list = self.local("looking for submodules").args([
+            "ls-tree",
+            "-z",
+            "--full-tree",
+            commit.as_str(),
+            "--",
+        ]);
         let listing = list.args(urls.keys()).run_ok().await?;
         let submodule = |entry: &str| {
             let (commit, path) = entry.strip_prefix("160000 commit ")?.split_once('\t')?;
-            Some(Submodule { path: path.to_owned(), url: urls.remove(path)?, commit: commit.parse().ok()? })
+            Some(Submodule {
+                path: path.to_owned(),
+                url: urls.remove(path)?,
+                commit: commit.parse().ok()?,
+            })
         };
         Ok(String::from_utf8_lossy(&listing).split('\0').filter_map(submodule).collect())
     }
 
-    /// Checks `commit` out to the empty folder that its parent's checkout made. A crafted tree can put a link there instead.
+    /// Checks `commit` out to the empty folder that its parent's checkout made. A crafted tree can
+    /// put a link there instead.
     ///
     /// Errors: `Unusable`, and as of [`Mirror::checkout`].
     pub async fn checkout_submodule(&self, commit: &CommitId, dest: &Path) -> Result<(), GitError> {
-        let opened = files::run_blocking("open", dest, |dest| files::open(dest, OFlag::O_DIRECTORY).map(drop)).await;
-        opened.map_err(|_| GitError::Unusable("its path is not a folder of the repository".to_owned()))?;
+        let opened = files::run_blocking("open", dest, |dest| {
+            files::open(dest, OFlag::O_DIRECTORY).map(drop)
+        })
+        .await;
+        opened.map_err(|_| {
+            GitError::Unusable("its path is not a folder of the repository".to_owned())
+        })?;
         self.checkout(commit, dest).await.map(drop)
     }
 
-    /// The settings in the commit's `file`, by their full keys. Starts no process where `tree` has no such file.
+    /// The settings in the commit's `file`, by their full keys. Starts no process where `tree` has
+    /// no such file.
     pub(super) async fn settings_in(
         &self,
         commit: &CommitId,
@@ -61,12 +91,28 @@ impl Mirror {
         if tokio::fs::symlink_metadata(tree.join(file)).await.is_err() {
             return Ok(BTreeMap::new());
         }
-        let read = self.local(format!("`{file}`")).args(["config", "--no-includes", "--list", "-z", "--blob"]);
-        let read = read.args([format!("{commit}:{file}")]).stdout_bytes_max(SETTINGS_BYTES_MAX).run().await?;
+        let read = self.local(format!("`{file}`")).args([
+            "config",
+            "--no-includes",
+            "--list",
+            "-z",
+            "--blob",
+        ]);
+        let read = read
+            .args([format!("{commit}:{file}")])
+            .stdout_bytes_max(SETTINGS_BYTES_MAX)
+            .run()
+            .await?;
         if !read.success {
-            return Err(GitError::Unusable(format!("`{file}` cannot be parsed; `git config --list --file {file}` says why")));
+            return Err(GitError::Unusable(format!(
+                "`{file}` cannot be parsed; `git config --list --file {file}` says why"
+            )));
         }
         let text = String::from_utf8_lossy(&read.stdout);
-        Ok(text.split('\0').filter_map(|entry| entry.split_once('\n')).map(|(key, value)| (key.into(), value.into())).collect())
+        Ok(text
+            .split('\0')
+            .filter_map(|entry| entry.split_once('\n'))
+            .map(|(key, value)| (key.into(), value.into()))
+            .collect())
     }
 }

@@ -11,9 +11,18 @@ use crate::sources::CredentialSettings;
 fn remote(path: &Path, content: &[u8]) -> String {
     fs::create_dir_all(path).unwrap();
     fs::write(path.join("file"), content).unwrap();
-    let script = "git init -q && git add . && git -c user.name=Ada -c user.email=ada@x commit -q -m first";
+    let script =
+        "git init -q && git add . && git -c user.name=Ada -c user.email=ada@x commit -q -m first";
     let mut command = std::process::Command::new("sh");
-    assert!(command.args(["-c", script]).env("GIT_CONFIG_GLOBAL", "/dev/null").current_dir(path).status().unwrap().success());
+    assert!(
+        command
+            .args(["-c", script])
+            .env("GIT_CONFIG_GLOBAL", "/dev/null")
+            .current_dir(path)
+            .status()
+            .unwrap()
+            .success()
+    );
     path.display().to_string()
 }
 
@@ -21,18 +30,26 @@ fn remote(path: &Path, content: &[u8]) -> String {
 async fn mirrors(dir: &Path, settings: GitSettings) -> Mirrors {
     fs::create_dir_all(dir.join("root")).unwrap();
     let local_roots = vec![dir.join("root").display().to_string()];
-    Mirrors::open(dir.join("mirrors")).await.unwrap().with_settings(&GitSettings { local_roots, ..settings }).unwrap()
+    Mirrors::open(dir.join("mirrors"))
+        .await
+        .unwrap()
+        .with_settings(&GitSettings { local_roots, ..settings })
+        .unwrap()
 }
 
-/// A host that answers every request with `head` and a secret. Returns its address, and the requests so far.
+/// A host that answers every request with `head` and a secret. Returns its address, and the
+/// requests so far.
 async fn host(head: &str) -> (String, Arc<Mutex<String>>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Arc::<Mutex<String>>::default());
-    let answer = format!("HTTP/1.1 {head}\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nsecret\n");
+    let (url, requests) =
+        (format!("http://{}", listener.local_addr().unwrap()), Arc::<Mutex<String>>::default());
+    let answer =
+        format!("HTTP/1.1 {head}\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nsecret\n");
     let seen = Arc::clone(&requests);
     tokio::spawn(async move {
         loop {
-            let (mut stream, mut request) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            let (mut stream, mut request) =
+                (BufReader::new(listener.accept().await.unwrap().0), String::new());
             while stream.read_line(&mut request).await.unwrap() > 2 {}
             seen.lock().unwrap().push_str(&request);
             stream.write_all(answer.as_bytes()).await.unwrap();
@@ -44,16 +61,28 @@ async fn host(head: &str) -> (String, Arc<Mutex<String>>) {
 #[tokio::test]
 async fn object_that_was_replaced_in_the_mirror_is_not_checked_out() {
     let dir = tempfile::tempdir().unwrap();
-    let (mirrors, dest) = (mirrors(dir.path(), GitSettings::default()).await, dir.path().join("checkout"));
+    let (mirrors, dest) =
+        (mirrors(dir.path(), GitSettings::default()).await, dir.path().join("checkout"));
     let url = remote(&dir.path().join("root/shop"), b"first");
     let (_, commit) = mirrors.ls_remote(&url).await.unwrap().refs.remove(0);
     let mirror = mirrors.of(&url, None).await.unwrap();
     let script = r#"cp -r .git/objects "$GIT_DIR"; path() { echo "$GIT_DIR/objects/$(echo $1 | sed 's|..|&/|')"; }
         mv -f "$(path $(printf other | git hash-object -w --stdin))" "$(path $(git hash-object file))""#;
     let mut command = std::process::Command::new("sh");
-    assert!(command.args(["-ec", script]).env("GIT_DIR", &mirror.git_dir).current_dir(&url).status().unwrap().success());
+    assert!(
+        command
+            .args(["-ec", script])
+            .env("GIT_DIR", &mirror.git_dir)
+            .current_dir(&url)
+            .status()
+            .unwrap()
+            .success()
+    );
     let error = mirror.checkout(&commit, &dest).await.unwrap_err();
-    assert!(matches!(&error, GitError::Failed { what, .. } if what == "verifying a commit"), "{error}");
+    assert!(
+        matches!(&error, GitError::Failed { what, .. } if what == "verifying a commit"),
+        "{error}"
+    );
 
     // With a tree that has another file, and damage for which the mirror is fetched anew.
     let script = r#"path() { echo "$GIT_DIR/objects/$(echo $1 | sed 's|..|&/|')"; }
@@ -61,7 +90,15 @@ async fn object_that_was_replaced_in_the_mirror_is_not_checked_out() {
         mv -f "$(path $other)" "$(path $(git --git-dir=.git rev-parse 'HEAD^{tree}'))"
         mkdir -p "$GIT_DIR/objects/00"; touch "$(path $(printf %040d 1))""#;
     let mut command = std::process::Command::new("sh");
-    assert!(command.args(["-ec", script]).env("GIT_DIR", &mirror.git_dir).current_dir(&url).status().unwrap().success());
+    assert!(
+        command
+            .args(["-ec", script])
+            .env("GIT_DIR", &mirror.git_dir)
+            .current_dir(&url)
+            .status()
+            .unwrap()
+            .success()
+    );
     let dest = dir.path().join("second");
     mirror.checkout(&commit, &dest).await.unwrap();
     assert!(dest.join("file").exists() && !dest.join("foreign").exists());
@@ -72,28 +109,47 @@ async fn checkout_needs_its_mirror_no_more_whatever_the_folder_is_called() {
     let dir = tempfile::Builder::new().prefix("a:b\"c\\").tempdir().unwrap();
     let (sources, dest) = (tempfile::tempdir().unwrap(), dir.path().join("checkout"));
     let url = remote(&sources.path().join("shop"), b"first");
-    let settings = GitSettings { local_roots: vec![sources.path().display().to_string()], ..GitSettings::default() };
-    let mirrors = Mirrors::open(dir.path().join("mirrors")).await.unwrap().with_settings(&settings).unwrap();
+    let settings = GitSettings {
+        local_roots: vec![sources.path().display().to_string()],
+        ..GitSettings::default()
+    };
+    let mirrors =
+        Mirrors::open(dir.path().join("mirrors")).await.unwrap().with_settings(&settings).unwrap();
     let (_, commit) = mirrors.ls_remote(&url).await.unwrap().refs.remove(0);
     let mirror = mirrors.of(&url, None).await.unwrap();
     mirror.fetch_commit(&commit).await.unwrap();
     mirror.checkout(&commit, &dest).await.unwrap();
     fs::remove_dir_all(&mirror.git_dir).unwrap();
-    let show = mirror.git.command("reading").reading(&dest).args(["-C"]).args([&dest]).args(["show", "HEAD:file"]);
+    let show = mirror
+        .git
+        .command("reading")
+        .reading(&dest)
+        .args(["-C"])
+        .args([&dest])
+        .args(["show", "HEAD:file"]);
     assert_eq!(show.run_ok().await.unwrap(), b"first");
 }
 
 #[tokio::test]
 async fn local_source_reaches_nothing_beyond_its_root() {
     let dir = tempfile::tempdir().unwrap();
-    let (mirrors, path) = (mirrors(dir.path(), GitSettings::default()).await, |name: &str| dir.path().join(name));
+    let (mirrors, path) =
+        (mirrors(dir.path(), GitSettings::default()).await, |name: &str| dir.path().join(name));
     let (inside, outside) = (remote(&path("root/x"), b"x"), remote(&path("private"), b"x"));
     assert_eq!(mirrors.ls_remote(&format!("file://{inside}")).await.unwrap().refs.len(), 1);
-    for url in [outside.clone(), format!("file://{outside}"), format!("{outside}-missing"), "http://127.0.0.1:1/x".to_owned()] {
+    for url in [
+        outside.clone(),
+        format!("file://{outside}"),
+        format!("{outside}-missing"),
+        "http://127.0.0.1:1/x".to_owned(),
+    ] {
         assert!(matches!(mirrors.of(&url, None).await, Err(GitError::NotAllowed { .. })), "{url}");
     }
     symlink(&outside, path("root/link")).unwrap();
-    assert!(matches!(mirrors.ls_remote(path("root/link").to_str().unwrap()).await, Err(GitError::NoRepository { .. })));
+    assert!(matches!(
+        mirrors.ls_remote(path("root/link").to_str().unwrap()).await,
+        Err(GitError::NoRepository { .. })
+    ));
 
     // Git can read this one, and repeats it.
     fs::write(path("root/token"), "secret\n").unwrap();
@@ -101,7 +157,10 @@ async fn local_source_reaches_nothing_beyond_its_root() {
     let error = mirrors.ls_remote(&inside).await.unwrap_err();
     assert!(!format!("{error} {error:?}").contains("secret"), "{error}");
 
-    let around_data = GitSettings { local_roots: vec![dir.path().display().to_string()], ..GitSettings::default() };
+    let around_data = GitSettings {
+        local_roots: vec![dir.path().display().to_string()],
+        ..GitSettings::default()
+    };
     assert!(matches!(mirrors.with_settings(&around_data), Err(GitError::Settings { .. })));
 }
 
@@ -109,11 +168,18 @@ async fn local_source_reaches_nothing_beyond_its_root() {
 async fn credential_stays_below_its_prefix_and_answers_are_not_repeated() {
     let dir = tempfile::tempdir().unwrap();
     let (inner, inner_requests) = host("500 Oops").await;
-    let (forge, requests) = host(&format!("302 Found\r\nLocation: {inner}/x/info/refs?service=git-upload-pack")).await;
+    let (forge, requests) =
+        host(&format!("302 Found\r\nLocation: {inner}/x/info/refs?service=git-upload-pack")).await;
     let file = dir.path().join("token");
     fs::write(&file, "t0k\n").unwrap();
-    let credentials = vec![CredentialSettings { prefix: format!("{forge}/team"), file, user: None, known_hosts: None }];
-    let anonymous = GitSettings { http_roots: vec![forge.clone(), inner.clone()], ..GitSettings::default() };
+    let credentials = vec![CredentialSettings {
+        prefix: format!("{forge}/team"),
+        file,
+        user: None,
+        known_hosts: None,
+    }];
+    let anonymous =
+        GitSettings { http_roots: vec![forge.clone(), inner.clone()], ..GitSettings::default() };
     let mirrors = mirrors(dir.path(), GitSettings { credentials, ..anonymous.clone() }).await;
     let (url, basic) = (format!("{forge}/team/x"), "b2F1dGgyOnQwaw==");
 
@@ -134,8 +200,13 @@ async fn credential_stays_below_its_prefix_and_answers_are_not_repeated() {
 #[tokio::test]
 async fn mirror_beyond_its_size_is_stopped_and_emptied() {
     let dir = tempfile::tempdir().unwrap();
-    let mirrors = mirrors(dir.path(), GitSettings { mirror_size_max: ByteSize(256 << 10), ..GitSettings::default() }).await;
-    let noise: Vec<u8> = (0..16_384_u32).flat_map(|block| Digest::of(&block.to_le_bytes()).0).collect();
+    let mirrors = mirrors(
+        dir.path(),
+        GitSettings { mirror_size_max: ByteSize(256 << 10), ..GitSettings::default() },
+    )
+    .await;
+    let noise: Vec<u8> =
+        (0..16_384_u32).flat_map(|block| Digest::of(&block.to_le_bytes()).0).collect();
     let path = dir.path().join("root/x");
     let mirror = mirrors.of(&remote(&path, &noise), None).await.unwrap();
     assert!(matches!(mirror.fetch().await, Err(GitError::TooLarge { .. })));
@@ -143,7 +214,10 @@ async fn mirror_beyond_its_size_is_stopped_and_emptied() {
     fs::remove_dir_all(&path).unwrap();
     remote(&path, b"small");
     mirror.fetch().await.unwrap();
-    assert!(mirror.add_size_to(&mut 0).await.is_ok() && mirror.add_size_to(&mut (255 << 10)).await.is_err());
+    assert!(
+        mirror.add_size_to(&mut 0).await.is_ok()
+            && mirror.add_size_to(&mut (255 << 10)).await.is_err()
+    );
 
     fs::write(mirror.git_dir.join("objects/pack/tmp_pack_x"), noise).unwrap();
     let endless = mirror.within_size::<()>(std::future::pending()).await;
@@ -171,8 +245,15 @@ async fn mirror_is_not_checked_because_its_remote_is_away_or_busy() {
     // It stays bound, or another test's server could get its port.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let http_roots = vec![format!("http://{}", socket.local_addr().unwrap()), host("429 Too Many Requests").await.0];
-    let mirrors = mirrors(dir.path(), GitSettings { http_roots: http_roots.clone(), ..GitSettings::default() }).await;
+    let http_roots = vec![
+        format!("http://{}", socket.local_addr().unwrap()),
+        host("429 Too Many Requests").await.0,
+    ];
+    let mirrors = mirrors(
+        dir.path(),
+        GitSettings { http_roots: http_roots.clone(), ..GitSettings::default() },
+    )
+    .await;
     for root in http_roots {
         let mirror = mirrors.of(&format!("{root}/x"), None).await.unwrap();
         // A check would wait for it.
@@ -186,12 +267,17 @@ async fn mirror_is_not_checked_because_its_remote_is_away_or_busy() {
 async fn command_that_is_given_up_is_killed_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let mirrors = mirrors(dir.path(), GitSettings::default()).await;
-    let stubborn = mirrors.git.command("waiting").args(["-c", "alias.wait=!trap '' TERM; echo; sleep 1000", "wait"]);
+    let stubborn = mirrors.git.command("waiting").args([
+        "-c",
+        "alias.wait=!trap '' TERM; echo; sleep 1000",
+        "wait",
+    ]);
     let mut child = stubborn.prepare().unwrap().spawn().await.unwrap();
     child.stdout.read_u8().await.unwrap();
     drop(child.group);
     // This blocks the only thread of the runtime, so nothing that was put off can kill it.
-    let (mut output, (closed, is_closed)) = (fs::File::from(child.stdout.into_blocking_fd().unwrap()), mpsc::channel());
+    let (mut output, (closed, is_closed)) =
+        (fs::File::from(child.stdout.into_blocking_fd().unwrap()), mpsc::channel());
     std::thread::spawn(move || closed.send(std::io::copy(&mut output, &mut std::io::sink())));
     is_closed.recv_timeout(Duration::from_secs(20)).expect("it goes on").unwrap();
 }
@@ -199,13 +285,26 @@ async fn command_that_is_given_up_is_killed_at_once() {
 #[tokio::test]
 async fn fetch_removes_what_a_killed_one_left() {
     let dir = tempfile::tempdir().unwrap();
-    let (mirrors, url) = (mirrors(dir.path(), GitSettings::default()).await, remote(&dir.path().join("root/shop"), b"first"));
-    let branch = |how: &str| std::process::Command::new("git").args(["-C", &url, "branch", how, "brief"]).output().unwrap();
+    let (mirrors, url) = (
+        mirrors(dir.path(), GitSettings::default()).await,
+        remote(&dir.path().join("root/shop"), b"first"),
+    );
+    let branch = |how: &str| {
+        std::process::Command::new("git")
+            .args(["-C", &url, "branch", how, "brief"])
+            .output()
+            .unwrap()
+    };
     assert!(branch("--force").status.success());
     let mirror = mirrors.of(&url, None).await.unwrap();
     mirror.fetch().await.unwrap();
     mirror.local("packing refs").args(["pack-refs", "--all"]).run_ok().await.unwrap();
-    let left = ["packed-refs.lock", "packed-refs.new", "refs/heads/brief.lock", "objects/pack/pack-1.keep"];
+    let left = [
+        "packed-refs.lock",
+        "packed-refs.new",
+        "refs/heads/brief.lock",
+        "objects/pack/pack-1.keep",
+    ];
     left.iter().for_each(|file| fs::write(mirror.git_dir.join(file), "").unwrap());
     assert!(branch("--delete").status.success());
     mirror.fetch().await.unwrap();

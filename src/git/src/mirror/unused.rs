@@ -21,14 +21,17 @@ const UNUSED_MAX_ON_FULL_DISK: Duration = Duration::from_secs(3600);
 const FREE_MIN: u64 = 10;
 
 impl Mirrors {
-    /// Removes mirrors that were not used for a week, and on a disk of which less than a tenth is free those not used for an hour, the longest
-    /// unused first. Returns how many. To be called by one at a time.
+    /// Removes mirrors that were not used for a week, and on a disk of which less than a tenth is
+    /// free those not used for an hour, the longest unused first. Returns how many. To be called by
+    /// one at a time.
     ///
     /// Errors: the disk.
     pub async fn remove_unused(&self) -> Result<usize, GitError> {
         let mirrors = self.clone();
         let removed = tokio::task::spawn_blocking(move || mirrors.remove_unused_now()).await;
-        removed.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(GitError::io("remove mirrors below", &self.root))
+        removed
+            .unwrap_or_else(|error| Err(io::Error::other(error)))
+            .map_err(GitError::io("remove mirrors below", &self.root))
     }
 
     fn remove_unused_now(&self) -> io::Result<usize> {
@@ -106,7 +109,10 @@ mod tests {
             used.set_modified(SystemTime::now() - UNUSED_MAX).unwrap();
         }
         assert_eq!(mirrors.remove_unused().await.unwrap(), 1);
-        assert_eq!([&fresh, &old, &held.git_dir, &left].map(|path| path.exists()), [true, false, true, false]);
+        assert_eq!(
+            [&fresh, &old, &held.git_dir, &left].map(|path| path.exists()),
+            [true, false, true, false]
+        );
         mirrors.of("https://host/old", None).await.unwrap();
         mirrors.of("https://host/held", None).await.unwrap();
         drop(held);

@@ -1,5 +1,5 @@
-//! Authentication and authorization: the layer that verifies a request's token against its endpoint's rule. An endpoint without a
-//! rule is refused. Knows nothing of what endpoints do.
+//! Authentication and authorization: the layer that verifies a request's token against its
+//! endpoint's rule. An endpoint without a rule is refused. Knows nothing of what endpoints do.
 
 use std::{
     sync::Arc,
@@ -37,12 +37,25 @@ use swell_model::{
 };
 use swell_repositories::HostedRepositories;
 
-/// Passes a request to its endpoint if the endpoint's rule allows it, and ends it when the answer takes too long to begin.
-pub async fn guard(State(app): State<App>, matched: MatchedPath, request: Request, next: Next) -> Response {
-    let method = if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
+/// Passes a request to its endpoint if the endpoint's rule allows it, and ends it when the answer
+/// takes too long to begin.
+pub async fn guard(
+    State(app): State<App>,
+    matched: MatchedPath,
+    request: Request,
+    next: Next,
+) -> Response {
+    let method =
+        if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
     let Some(rule) = app.rules.find(&method, matched.as_str()) else {
         let detail = format!("{method} {} has no access rule", request.uri().path());
-        return Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "`/openapi.json` lists the endpoints").into_response();
+        return Problem::new(
+            StatusCode::FORBIDDEN,
+            "forbidden",
+            detail,
+            "`/openapi.json` lists the endpoints",
+        )
+        .into_response();
     };
     let (head, body) = request.into_parts();
     let allowed = allow(&app, rule, &head).await;
@@ -54,25 +67,40 @@ pub async fn guard(State(app): State<App>, matched: MatchedPath, request: Reques
             request.extensions_mut().insert(Caller(principal));
         }
         // git shows the body of an error only if it is plain text.
-        Err(problem) if problem.status == StatusCode::FORBIDDEN.as_u16() && is_from_git(rule, &request) => {
-            return (StatusCode::FORBIDDEN, format!("{}; {}\n", problem.detail, problem.hint)).into_response();
+        Err(problem)
+            if problem.status == StatusCode::FORBIDDEN.as_u16() && is_from_git(rule, &request) =>
+        {
+            return (StatusCode::FORBIDDEN, format!("{}; {}\n", problem.detail, problem.hint))
+                .into_response();
         }
         Err(problem) => return challenge(rule, problem),
     }
     if rule.class.needs_majority() && !app.sessions.may_serve() {
-        let (detail, hint) = ("this server has lost touch with the majority", "use another server; see `swell cluster status`");
-        return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_majority", detail, hint).retryable().into_response();
+        let (detail, hint) = (
+            "this server has lost touch with the majority",
+            "use another server; see `swell cluster status`",
+        );
+        return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_majority", detail, hint)
+            .retryable()
+            .into_response();
     }
     let sender = request.extensions().get::<Caller>().map(|caller| &caller.0);
     let is_from_cache = rule.class == RequestClass::Content
-        && sender.and_then(|sender| token_of(&app, sender).ok()?.grant.target).is_some_and(|target| is_cache(&target.labels));
+        && sender
+            .and_then(|sender| token_of(&app, sender).ok()?.grant.target)
+            .is_some_and(|target| is_cache(&target.labels));
     let now = Instant::now();
-    let share = match if is_from_cache { app.quotas.admit_cache(sender, now) } else { app.quotas.admit(sender, rule.class, now) }
-    {
+    let share = match if is_from_cache {
+        app.quotas.admit_cache(sender, now)
+    } else {
+        app.quotas.admit(sender, rule.class, now)
+    } {
         Ok(share) => Arc::new(share),
         Err(exceeded) => return exceeded.answer(sender),
     };
-    let Some(slot) = app.request_slots.enter(rule.class) else { return rule.class.busy(request.version()) };
+    let Some(slot) = app.request_slots.enter(rule.class) else {
+        return rule.class.busy(request.version());
+    };
     if matches!(rule.needs, Needs::Nothing | Needs::Signature) {
         // A stranger keeps no place by sending or reading slowly.
         return within(app.options.request_timeout, next.run(request)).await;
@@ -118,10 +146,14 @@ async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Princip
         Needs::JoinToken | Needs::Certificate => &Role::JOINING,
         Needs::Git => {
             let path = request.uri.path();
-            // Authorized by the path as written and served by the path as decoded, so the two must be equal.
+            // Authorized by the path as written and served by the path as decoded, so the two must
+            // be equal.
             if path.contains('%') {
                 let detail = "a path below `/git/` must not contain `%`";
-                return Err(Problem::invalid(detail, "write the name of the repository without escapes"));
+                return Err(Problem::invalid(
+                    detail,
+                    "write the name of the repository without escapes",
+                ));
             }
             let sub_path = path.splitn(4, '/').nth(3).unwrap_or_default();
             if HostedRepositories::is_push(sub_path, request.uri.query()) {
@@ -136,13 +168,16 @@ async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Princip
     if !needed.iter().any(|needed| role.allows(*needed)) {
         app.denials.record(sender, Denial::Forbidden, &line(&request.method, &request.uri));
         let names: Vec<_> = needed.iter().map(|role| role.name()).collect();
-        let action = match (rule.needs, needed, &request.uri.path().split('/').collect::<Vec<_>>()[..]) {
-            (Needs::Git, [Role::Developer], _) => "a push".to_owned(),
-            (_, _, ["", "v1", _, name, verb]) if request.method == Method::POST && !verb.ends_with('s') => {
-                format!("to {verb} {name}, a token")
-            }
-            _ => format!("{} {}", request.method, request.uri.path()),
-        };
+        let action =
+            match (rule.needs, needed, &request.uri.path().split('/').collect::<Vec<_>>()[..]) {
+                (Needs::Git, [Role::Developer], _) => "a push".to_owned(),
+                (_, _, ["", "v1", _, name, verb])
+                    if request.method == Method::POST && !verb.ends_with('s') =>
+                {
+                    format!("to {verb} {name}, a token")
+                }
+                _ => format!("{} {}", request.method, request.uri.path()),
+            };
         let detail = format!("{action} needs the role {}, and yours is {role}", names.join(" or "));
         return Err(Problem::new(
             StatusCode::FORBIDDEN,
@@ -155,7 +190,11 @@ async fn allow(app: &App, rule: &Rule, request: &Parts) -> Result<Option<Princip
 }
 
 fn is_from_git(rule: &Rule, request: &Request) -> bool {
-    rule.needs == Needs::Git && request.headers().get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"git/"))
+    rule.needs == Needs::Git
+        && request
+            .headers()
+            .get(USER_AGENT)
+            .is_some_and(|agent| agent.as_bytes().starts_with(b"git/"))
 }
 
 fn challenge(rule: &Rule, problem: Problem) -> Response {

@@ -1,4 +1,5 @@
-//! Access rules: what a request to each endpoint must prove. Knows nothing of how it is proved, nor of what endpoints do.
+//! Access rules: what a request to each endpoint must prove. Knows nothing of how it is proved, nor
+//! of what endpoints do.
 
 use std::collections::HashMap;
 
@@ -25,7 +26,8 @@ pub enum Needs {
 }
 
 impl Needs {
-    /// The least role with which a person may make the request. None if it takes no role, or one of a machine.
+    /// The least role with which a person may make the request. None if it takes no role, or one of
+    /// a machine.
     pub fn least_person(self) -> Option<Role> {
         let Self::OneOf(roles) = self else { return None };
         [Role::Viewer, Role::Developer, Role::Admin]
@@ -41,7 +43,8 @@ pub struct Rule {
     /// The path with its parameters, as the router matches it.
     pub path: String,
     pub needs: Needs,
-    /// The request body is a stream with limits of its own: the request may take longer than the request time-out.
+    /// The request body is a stream with limits of its own: the request may take longer than the
+    /// request time-out.
     pub streams: bool,
     /// What bounds the requests to it.
     pub class: RequestClass,

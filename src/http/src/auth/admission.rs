@@ -1,4 +1,5 @@
-//! Holds the hello of an agent or gateway to its token, before whoever serves the session sees it. Knows nothing of later messages.
+//! Holds the hello of an agent or gateway to its token, before whoever serves the session sees it.
+//! Knows nothing of later messages.
 
 use std::net::IpAddr;
 
@@ -31,14 +32,20 @@ pub struct Admission {
 impl Admission {
     /// Reads what the caller's token grants.
     pub fn of(app: &App, Caller(sender): Caller) -> Result<Self, Problem> {
-        let peer = sender.origin.as_ref().ok_or_else(|| Problem::internal("a caller has no origin"))?.address;
+        let peer = sender
+            .origin
+            .as_ref()
+            .ok_or_else(|| Problem::internal("a caller has no origin"))?
+            .address;
         Ok(Self { grant: Box::new(token_of(app, &sender)?.grant), sender, peer })
     }
 
-    /// Waits for an agent's first message, which stays in `link`, and says whether the session may go on. A hello at any other place
-    /// ends a session by itself.
+    /// Waits for an agent's first message, which stays in `link`, and says whether the session may
+    /// go on. A hello at any other place ends a session by itself.
     pub async fn agent(self, app: &App, link: &mut Link<AgentToServer, ServerToAgent>) -> bool {
-        let Ok(Some(first)) = timeout(SILENCE_MAX.as_duration(), link.incoming.next()).await else { return false };
+        let Ok(Some(first)) = timeout(SILENCE_MAX.as_duration(), link.incoming.next()).await else {
+            return false;
+        };
         if let AgentToServer::Hello(hello) = &first
             && let Err(mismatch) = admit_agent(&self.grant, &hello.info, self.peer)
         {
@@ -51,7 +58,12 @@ impl Admission {
     }
 
     /// The hello of a gateway, narrowed to its environments. None if it is refused.
-    pub async fn gateway(self, app: &App, hello: GatewayHello, outgoing: &mut Outgoing<ServerToGateway>) -> Option<GatewayHello> {
+    pub async fn gateway(
+        self,
+        app: &App,
+        hello: GatewayHello,
+        outgoing: &mut Outgoing<ServerToGateway>,
+    ) -> Option<GatewayHello> {
         match admit_gateway(&self.grant, &hello.name, &hello.serves) {
             Ok(serves) => Some(GatewayHello { serves, ..hello }),
             Err(mismatch) => {
@@ -61,9 +73,19 @@ impl Admission {
         }
     }
 
-    async fn refuse<Out>(self, app: &App, mismatch: Mismatch, outgoing: &mut Outgoing<Out>, message: fn(Refusal) -> Out) {
+    async fn refuse<Out>(
+        self,
+        app: &App,
+        mismatch: Mismatch,
+        outgoing: &mut Outgoing<Out>,
+        message: fn(Refusal) -> Out,
+    ) {
         let Mismatch { property, claimed, granted } = mismatch;
-        app.denials.record(self.sender, Denial::Forbidden, &format!("session with {property} `{claimed}`"));
+        app.denials.record(
+            self.sender,
+            Denial::Forbidden,
+            &format!("session with {property} `{claimed}`"),
+        );
         let reason = format!(
             "its token grants {property} `{granted}`, not `{claimed}`; to change that, revoke it and join again with a token from `swell cluster token`"
         );

@@ -1,5 +1,5 @@
-//! Authentication: finds the principal that a request's token or certificate proves, and holds the request to it while it lasts.
-//! Knows nothing of what a role may do.
+//! Authentication: finds the principal that a request's token or certificate proves, and holds the
+//! request to it while it lasts. Knows nothing of what a role may do.
 
 use std::sync::Arc;
 
@@ -31,22 +31,29 @@ use swell_model::{
 };
 use swell_security::tokens;
 
-const JOIN_AGAIN: &str =
-    "remove `identity` from the machine's data folder, and start it with --join and a token from `swell cluster token`";
+const JOIN_AGAIN: &str = "remove `identity` from the machine's data folder, and start it with --join and a token from `swell cluster token`";
 
-/// The sender of a request: the holder of its session or secret, or else of the key of its connection. Waits only before it refuses.
+/// The sender of a request: the holder of its session or secret, or else of the key of its
+/// connection. Waits only before it refuses.
 pub async fn authenticate(app: &App, request: &Parts, needs: Needs) -> Result<Principal, Problem> {
-    let peer = request.extensions.get::<Arc<Peer>>().ok_or_else(|| Problem::internal("a request has no peer"))?;
+    let peer = request
+        .extensions
+        .get::<Arc<Peer>>()
+        .ok_or_else(|| Problem::internal("a request has no peer"))?;
     let Parts { headers, uri, method, .. } = request;
     let token = match browser::session_key(headers) {
-        Some(key) => Some(browser::session_token(headers, uri, key, app.secrets.seal_key(), app.node.now())?),
+        Some(key) => {
+            Some(browser::session_token(headers, uri, key, app.secrets.seal_key(), app.node.now())?)
+        }
         None => secret(headers, needs == Needs::Git).map(|secret| tokens::hash(&secret)),
     };
     let proof = match (token, &peer.key) {
         (Some(hash), _) => Proof::Secret(hash, peer.address),
         (None, Some(key)) => Proof::Key(key.hash),
         // No denial: git always asks without a token first.
-        (None, None) => return Err(unauthorized("the request has no `Authorization: Bearer TOKEN` header")),
+        (None, None) => {
+            return Err(unauthorized("the request has no `Authorization: Bearer TOKEN` header"));
+        }
     };
     let usage = match needs {
         Needs::JoinToken => Usage::Join,
@@ -66,16 +73,25 @@ pub async fn prove(
 ) -> Result<Principal, Problem> {
     let check = || app.read_here(|view| Ok(proof.check(view, usage, app.node.now())?));
     let mut finding = check()?;
-    if matches!(finding, Finding::Unknown | Finding::Denied(_, Denial::TokenExpired | Denial::CertificateExpired)) {
-        // It may have been created or renewed at another server just now. Boxed, since few requests come here.
+    if matches!(
+        finding,
+        Finding::Unknown | Finding::Denied(_, Denial::TokenExpired | Denial::CertificateExpired)
+    ) {
+        // It may have been created or renewed at another server just now. Boxed, since few requests
+        // come here.
         Box::pin(app.token_freshness.wait(&app.node)).await?;
         finding = check()?;
     }
-    let holder = |token: &Token| token.grant.holder().with_origin(Origin { token: Some(token.id()), address: peer.address });
+    let holder = |token: &Token| {
+        token.grant.holder().with_origin(Origin { token: Some(token.id()), address: peer.address })
+    };
     let (sender, (denial, problem)) = match finding {
         Finding::Valid(token) => return Ok(holder(&token)),
         Finding::Denied(token, denial) => (holder(&token), (denial, denied(&token, denial, usage))),
-        Finding::Unknown => (anonymous().with_origin(Origin { token: None, address: peer.address }), unknown(proof, usage)),
+        Finding::Unknown => (
+            anonymous().with_origin(Origin { token: None, address: peer.address }),
+            unknown(proof, usage),
+        ),
     };
     app.denials.record(sender, denial, &request());
     Err(problem)
@@ -83,13 +99,22 @@ pub async fn prove(
 
 fn unknown(proof: Proof, usage: Usage) -> (Denial, Problem) {
     let (denial, detail, hint) = match (proof, usage) {
-        (Proof::Key(_), _) => {
-            (Denial::UnknownCertificate, "the certificate is that of no agent, runner or gateway of this cluster", JOIN_AGAIN)
+        (Proof::Key(_), _) => (
+            Denial::UnknownCertificate,
+            "the certificate is that of no agent, runner or gateway of this cluster",
+            JOIN_AGAIN,
+        ),
+        (_, Usage::Join) => (
+            Denial::UnknownToken,
+            "the join token does not belong to this cluster",
+            "`swell cluster token` makes one",
+        ),
+        _ => {
+            return (
+                Denial::UnknownToken,
+                unauthorized("the token does not belong to this cluster"),
+            );
         }
-        (_, Usage::Join) => {
-            (Denial::UnknownToken, "the join token does not belong to this cluster", "`swell cluster token` makes one")
-        }
-        _ => return (Denial::UnknownToken, unauthorized("the token does not belong to this cluster")),
     };
     (denial, Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail, hint))
 }
@@ -97,30 +122,42 @@ fn unknown(proof: Proof, usage: Usage) -> (Denial, Problem) {
 fn denied(token: &Token, denial: Denial, usage: Usage) -> Problem {
     let (id, holder) = (token.id(), token.grant.holder());
     let (subject, replace) = match token.credential {
-        Credential::Secret => {
-            (format!("the token {id} of {holder}"), "ask an administrator for a new one, then run `swell login`")
-        }
+        Credential::Secret => (
+            format!("the token {id} of {holder}"),
+            "ask an administrator for a new one, then run `swell login`",
+        ),
         Credential::Key => (format!("the certificate {id} of {holder}"), JOIN_AGAIN),
-        Credential::Join { .. } => (format!("the join token {id}"), "`swell cluster token` makes another"),
+        Credential::Join { .. } => {
+            (format!("the join token {id}"), "`swell cluster token` makes another")
+        }
     };
     let renew = format!("ask an administrator to run `swell token renew {id}`");
     let join = "start the machine with --join and a token from `swell cluster token`";
     let (code, fault, hint) = match (denial, usage) {
         (Denial::TokenRevoked, _) => ("unauthorized", "was revoked", replace),
         (Denial::TokenExpired, _) => ("unauthorized", "has expired", renew.as_str()),
-        (Denial::CertificateExpired, _) => ("certificate_expired", "has expired", "the machine renews it by itself"),
-        (Denial::CertificateNeeded, _) => ("unauthorized", "is valid only on the machine of a server", join),
+        (Denial::CertificateExpired, _) => {
+            ("certificate_expired", "has expired", "the machine renews it by itself")
+        }
+        (Denial::CertificateNeeded, _) => {
+            ("unauthorized", "is valid only on the machine of a server", join)
+        }
         (_, Usage::Join) => ("forbidden", "is no join token", join),
         (_, Usage::Renewal) => ("forbidden", "is no certificate", renew.as_str()),
         (_, Usage::Other) => ("forbidden", "allows nothing but joining", join),
     };
-    let status = if denial == Denial::Forbidden { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
+    let status =
+        if denial == Denial::Forbidden { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
     Problem::new(status, code, format!("{subject} {fault}"), hint)
 }
 
 /// Reads the token with which `caller` was authenticated.
 pub fn token_of(app: &App, caller: &Principal) -> Result<Token, Problem> {
-    let id = caller.origin.as_ref().and_then(|origin| origin.token).ok_or_else(|| unauthorized("the request has no token"))?;
+    let id = caller
+        .origin
+        .as_ref()
+        .and_then(|origin| origin.token)
+        .ok_or_else(|| unauthorized("the request has no token"))?;
     app.read_here(|view| existing(view, &key(id.0), || Subject::Token(id)))
 }
 
@@ -137,7 +174,9 @@ fn secret(headers: &HeaderMap, basic_too: bool) -> Option<String> {
     if !(basic_too && scheme.eq_ignore_ascii_case("basic")) {
         return None;
     }
-    let decoded = String::from_utf8(base64::engine::general_purpose::STANDARD.decode(rest.trim()).ok()?).ok()?;
+    let decoded =
+        String::from_utf8(base64::engine::general_purpose::STANDARD.decode(rest.trim()).ok()?)
+            .ok()?;
     let (login, password) = decoded.split_once(':')?;
     // Git asks for a user name and a password; people paste the token into either.
     Some(if password.is_empty() { login } else { password }.to_owned())
@@ -156,20 +195,34 @@ impl Authenticated {
     /// Lets a long request end with its token. None if the request needed no token.
     pub fn begin(app: &App, rule: &Rule, request: &Request) -> Option<Self> {
         let Caller(sender) = request.extensions().get::<Caller>()?.clone();
-        let (token, peer) = (sender.origin.as_ref()?.token?, request.extensions().get::<Arc<Peer>>()?);
-        let is_long =
-            rule.streams || !matches!(rule.class, RequestClass::Read | RequestClass::Change | RequestClass::Certificates);
-        let token_use = is_long.then(|| (app.token_uses.begin(token, peer, rule.class.needs_majority()), Arc::clone(peer)));
-        Some(Self { sender, method: request.method().clone(), uri: request.uri().clone(), token_use })
+        let (token, peer) =
+            (sender.origin.as_ref()?.token?, request.extensions().get::<Arc<Peer>>()?);
+        let is_long = rule.streams
+            || !matches!(
+                rule.class,
+                RequestClass::Read | RequestClass::Change | RequestClass::Certificates
+            );
+        let token_use = is_long.then(|| {
+            (app.token_uses.begin(token, peer, rule.class.needs_majority()), Arc::clone(peer))
+        });
+        Some(Self {
+            sender,
+            method: request.method().clone(),
+            uri: request.uri().clone(),
+            token_use,
+        })
     }
 
-    /// Records a denial by the endpoint, and keeps the token in use for as long as the answer or the WebSocket lasts.
+    /// Records a denial by the endpoint, and keeps the token in use for as long as the answer or
+    /// the WebSocket lasts.
     pub fn answered(self, app: &App, response: Response) -> Response {
         if response.status() == StatusCode::FORBIDDEN {
             app.denials.record(self.sender, Denial::Forbidden, &line(&self.method, &self.uri));
         }
         match self.token_use {
-            Some((token_use, peer)) if response.status() == StatusCode::SWITCHING_PROTOCOLS => peer.hold(token_use),
+            Some((token_use, peer)) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                peer.hold(token_use)
+            }
             Some((token_use, _)) => return hold(response, token_use),
             None => {}
         }

@@ -1,8 +1,9 @@
 //! The credentials of browsers. Knows nothing of what a role may do.
 //!
-//! A session has two halves, because browsers send a cookie to every port of a host, and so also to a deployed service there. The cookie
-//! holds the hash of a person's token and the hash of a key, sealed with the cluster's seal key. The page sends the key. State has no record
-//! of sessions: every server accepts them, and they end with their token.
+//! A session has two halves, because browsers send a cookie to every port of a host, and so also to
+//! a deployed service there. The cookie holds the hash of a person's token and the hash of a key,
+//! sealed with the cluster's seal key. The page sends the key. State has no record of sessions:
+//! every server accepts them, and they end with their token.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use hyper::{
@@ -16,7 +17,8 @@ use crate::problem::Problem;
 use swell_model::{digest::Digest, units::Timestamp};
 use swell_security::SealKey;
 
-/// The subprotocol that a server answers with, so that it does not repeat the one that holds the key.
+/// The subprotocol that a server answers with, so that it does not repeat the one that holds the
+/// key.
 pub const SUBPROTOCOL: &str = "swell";
 const KEY_SUBPROTOCOL: &str = "swell.session.";
 
@@ -53,7 +55,8 @@ impl Pass {
     /// The pass as text that only servers of this cluster can read or make.
     pub fn seal(&self, seal_key: &SealKey, kind: PassKind) -> Result<String, Problem> {
         let bytes = rmp_serde::to_vec(self).map_err(Problem::internal)?;
-        Ok(URL_SAFE_NO_PAD.encode(seal_key.seal(kind.purpose(), &bytes).map_err(Problem::internal)?))
+        Ok(URL_SAFE_NO_PAD
+            .encode(seal_key.seal(kind.purpose(), &bytes).map_err(Problem::internal)?))
     }
 
     /// None if `text` is not a pass of this kind and cluster, or has expired.
@@ -75,41 +78,74 @@ pub fn session_key(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// The hash of the token for which `key` and the cookie of a request stand together.
-pub fn session_token(headers: &HeaderMap, uri: &Uri, key: &str, seal_key: &SealKey, now: Timestamp) -> Result<Digest, Problem> {
+pub fn session_token(
+    headers: &HeaderMap,
+    uri: &Uri,
+    key: &str,
+    seal_key: &SealKey,
+    now: Timestamp,
+) -> Result<Digest, Problem> {
     let (name, key) = (cookie_name(headers, uri), Digest::of(key.as_bytes()));
-    let cookies = headers.get_all(COOKIE).iter().flat_map(|list| list.as_bytes().split(|byte| *byte == b';'));
-    let values = cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&name)?.strip_prefix('='));
-    let mut passes = values.take(COOKIES_MAX).filter_map(|value| Pass::open(value, seal_key, PassKind::Session, now));
+    let cookies =
+        headers.get_all(COOKIE).iter().flat_map(|list| list.as_bytes().split(|byte| *byte == b';'));
+    let values = cookies.filter_map(|cookie| {
+        str::from_utf8(cookie).ok()?.trim().strip_prefix(&name)?.strip_prefix('=')
+    });
+    let mut passes = values
+        .take(COOKIES_MAX)
+        .filter_map(|value| Pass::open(value, seal_key, PassKind::Session, now));
     passes.find(|pass| pass.key == key).map(|pass| pass.token).ok_or_else(|| {
         let hint = "sign in again, with a link from `swell ui` or with a token";
-        Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", "the session of this browser has ended", hint)
+        Problem::new(
+            StatusCode::UNAUTHORIZED,
+            "unauthorized",
+            "the session of this browser has ended",
+            hint,
+        )
     })
 }
 
 /// The value of `Set-Cookie` that stores `value` for so many seconds; 0 deletes the cookie.
 pub fn cookie(headers: &HeaderMap, uri: &Uri, value: &str, seconds: u64) -> String {
     // A proxy may have ended TLS, so the page's own origin decides.
-    let is_secure = headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
+    let is_secure =
+        headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
     let secure = if is_secure { "; Secure" } else { "" };
-    format!("{}={value}; Max-Age={seconds}; Path=/v1; HttpOnly; SameSite=Strict{secure}", cookie_name(headers, uri))
+    format!(
+        "{}={value}; Max-Age={seconds}; Path=/v1; HttpOnly; SameSite=Strict{secure}",
+        cookie_name(headers, uri)
+    )
 }
 
-/// Has the port in it, so that the sessions with several servers of one host do not replace each other.
+/// Has the port in it, so that the sessions with several servers of one host do not replace each
+/// other.
 fn cookie_name(headers: &HeaderMap, uri: &Uri) -> String {
-    format!("swell-session-{}", authority(headers, uri).and_then(|authority| authority.port_u16()).unwrap_or(0))
+    format!(
+        "swell-session-{}",
+        authority(headers, uri).and_then(|authority| authority.port_u16()).unwrap_or(0)
+    )
 }
 
 fn authority(headers: &HeaderMap, uri: &Uri) -> Option<Authority> {
     uri.authority().cloned().or_else(|| headers.get(HOST)?.as_bytes().try_into().ok())
 }
 
-/// Refuses a request that a page of another origin made, whatever its credential. Programs other than browsers send no `Origin`.
+/// Refuses a request that a page of another origin made, whatever its credential. Programs other
+/// than browsers send no `Origin`.
 pub fn check_origin(headers: &HeaderMap, uri: &Uri) -> Result<(), Problem> {
     let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
     let origin = Uri::try_from(origin.as_bytes()).ok().filter(|origin| origin.scheme().is_some());
-    if origin.and_then(|origin| origin.authority().cloned()).is_some_and(|origin| Some(origin) == authority(headers, uri)) {
+    if origin
+        .and_then(|origin| origin.authority().cloned())
+        .is_some_and(|origin| Some(origin) == authority(headers, uri))
+    {
         return Ok(());
     }
     let hint = "open the dashboard at this server's own address; a proxy in front of it must pass the `Host` header unchanged";
-    Err(Problem::new(StatusCode::FORBIDDEN, "cross_origin", "the request comes from a page of another origin", hint))
+    Err(Problem::new(
+        StatusCode::FORBIDDEN,
+        "cross_origin",
+        "the request comes from a page of another origin",
+        hint,
+    ))
 }

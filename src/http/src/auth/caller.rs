@@ -14,11 +14,20 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        parts.extensions.get::<Caller>().cloned().ok_or_else(|| unauthorized("the request has no token"))
+        parts
+            .extensions
+            .get::<Caller>()
+            .cloned()
+            .ok_or_else(|| unauthorized("the request has no token"))
     }
 }
 
 /// The problem that a request does not prove its sender.
 pub fn unauthorized(detail: &str) -> Problem {
-    Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail, "set `SWELL_TOKEN`, or run `swell login`")
+    Problem::new(
+        StatusCode::UNAUTHORIZED,
+        "unauthorized",
+        detail,
+        "set `SWELL_TOKEN`, or run `swell login`",
+    )
 }

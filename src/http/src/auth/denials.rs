@@ -1,5 +1,5 @@
-//! Records refused requests in the event log, within bounds: a sender's first ones at once, the others as a count. Knows nothing of why
-//! a request is refused.
+//! Records refused requests in the event log, within bounds: a sender's first ones at once, the
+//! others as a count. Knows nothing of why a request is refused.
 
 use std::{
     collections::BTreeMap,
@@ -25,11 +25,13 @@ use swell_model::{
 /// The time to which the bounds below apply, and after which counts are recorded.
 const WINDOW: Duration = Duration::from_secs(600);
 
-/// The most addresses of strangers, and the most tokens, that are told apart. Separate, so that strangers cannot hide who has a token.
+/// The most addresses of strangers, and the most tokens, that are told apart. Separate, so that
+/// strangers cannot hide who has a token.
 const STRANGERS_MAX: usize = 10;
 const TOKENS_MAX: usize = 50;
 
-/// The most different requests of one token that are recorded one by one. Of a stranger it is one for each reason.
+/// The most different requests of one token that are recorded one by one. Of a stranger it is one
+/// for each reason.
 const REQUESTS_MAX: usize = 5;
 
 /// The most of a request that is recorded, in bytes.
@@ -50,12 +52,16 @@ impl Denials {
     /// Proposes denials, one at a time, until dropped.
     pub fn start(proposer: Arc<dyn Proposer>) -> Self {
         let shared = Arc::default();
-        Self { _task: AbortOnDropHandle::new(tokio::spawn(propose(proposer, Arc::clone(&shared)))), shared }
+        Self {
+            _task: AbortOnDropHandle::new(tokio::spawn(propose(proposer, Arc::clone(&shared)))),
+            shared,
+        }
     }
 
     /// Notes that a request of `sender` was refused. Never waits.
     pub fn record(&self, sender: Principal, denial: Denial, request: &str) {
-        let request = cut(request, REQUEST_BYTES_MAX).replace(|c: char| c != '…' && !(' '..='~').contains(&c), "?");
+        let request = cut(request, REQUEST_BYTES_MAX)
+            .replace(|c: char| c != '…' && !(' '..='~').contains(&c), "?");
         let (window, noted) = &*self.shared;
         let mut window = window.lock().unwrap_or_else(PoisonError::into_inner);
         window.note(Entry { sender, denial, request, count: 1 });
@@ -75,11 +81,19 @@ async fn propose(proposer: Arc<dyn Proposer>, shared: Arc<(Mutex<Window>, Notify
         }
         let due = window.lock().unwrap_or_else(PoisonError::into_inner).take(has_ended);
         for Entry { sender, denial, request, count } in due {
-            let token = sender.origin.as_ref().and_then(|origin| origin.token).map(|token| token.to_string());
+            let token = sender
+                .origin
+                .as_ref()
+                .and_then(|origin| origin.token)
+                .map(|token| token.to_string());
             let address = sender.origin.as_ref().map(|origin| origin.address.to_string());
             tracing::warn!(%sender, token, address, reason = denial.name(), request, count, "access denied");
-            if let Err(error) =
-                proposer.propose(Proposal::new(TokenAction::RecordDenial { denial, request, count }, sender)).await
+            if let Err(error) = proposer
+                .propose(Proposal::new(
+                    TokenAction::RecordDenial { denial, request, count },
+                    sender,
+                ))
+                .await
             {
                 tracing::warn!(%error, "failed to record a denial");
             }
@@ -118,14 +132,16 @@ impl Window {
         let origin = entry.sender.origin.as_deref().copied();
         let own = match origin.and_then(|origin| origin.token) {
             Some(token) => tally(&mut self.tokens, token, TOKENS_MAX).zip(Some(REQUESTS_MAX)),
-            None => tally(&mut self.strangers, origin.map(|origin| origin.address), STRANGERS_MAX).zip(Some(REQUESTS_MAX)),
+            None => tally(&mut self.strangers, origin.map(|origin| origin.address), STRANGERS_MAX)
+                .zip(Some(REQUESTS_MAX)),
         };
         if own.is_none() {
             entry.sender = Principal::system("others");
         }
         let (tally, recorded_max) = own.unwrap_or((&mut self.others, 0));
         let is_stranger = origin.is_none_or(|origin| origin.token.is_none());
-        let refused = (entry.denial, if is_stranger { String::new() } else { entry.request.clone() });
+        let refused =
+            (entry.denial, if is_stranger { String::new() } else { entry.request.clone() });
         if tally.recorded.len() < recorded_max && !tally.recorded.contains(&refused) {
             tally.recorded.push(refused);
             self.due.push(entry);
@@ -140,14 +156,28 @@ impl Window {
         let mut due = std::mem::take(&mut self.due);
         if has_ended {
             let Self { strangers, tokens, others, .. } = std::mem::take(self);
-            due.extend(tokens.into_values().chain(strangers.into_values()).chain([others]).filter_map(|tally| tally.rest));
+            due.extend(
+                tokens
+                    .into_values()
+                    .chain(strangers.into_values())
+                    .chain([others])
+                    .filter_map(|tally| tally.rest),
+            );
         }
         due
     }
 }
 
-fn tally<K: Ord>(tallies: &mut BTreeMap<K, Tally>, sender: K, senders_max: usize) -> Option<&mut Tally> {
-    if tallies.len() < senders_max { Some(tallies.entry(sender).or_default()) } else { tallies.get_mut(&sender) }
+fn tally<K: Ord>(
+    tallies: &mut BTreeMap<K, Tally>,
+    sender: K,
+    senders_max: usize,
+) -> Option<&mut Tally> {
+    if tallies.len() < senders_max {
+        Some(tallies.entry(sender).or_default())
+    } else {
+        tallies.get_mut(&sender)
+    }
 }
 
 #[cfg(test)]
@@ -159,7 +189,8 @@ mod tests {
     fn flood_of_denials_is_counted_in_few_events_and_hides_no_token() {
         let mut window = Window::default();
         let mut note = |token: Option<u64>, number: u32| {
-            let origin = Origin { token: token.map(TokenId), address: (number % 1000).to_be_bytes().into() };
+            let origin =
+                Origin { token: token.map(TokenId), address: (number % 1000).to_be_bytes().into() };
             let (sender, request) = (anonymous().with_origin(origin), format!("GET /{number}"));
             window.note(Entry { sender, denial: Denial::Forbidden, request, count: 1 });
         };
@@ -169,7 +200,10 @@ mod tests {
         }
         note(Some(2), 77_777);
         let (at_once, at_end) = (window.take(false), window.take(true));
-        assert_eq!((at_once.len(), at_end.len()), (STRANGERS_MAX + REQUESTS_MAX + 1, STRANGERS_MAX + 2));
+        assert_eq!(
+            (at_once.len(), at_end.len()),
+            (STRANGERS_MAX + REQUESTS_MAX + 1, STRANGERS_MAX + 2)
+        );
         assert!(at_once.iter().any(|entry| entry.request == "GET /77777"));
         assert_eq!(at_once.iter().chain(&at_end).map(|entry| entry.count).sum::<u64>(), 20_001);
         assert!(window.take(true).is_empty());

@@ -1,4 +1,5 @@
-//! The other end of a connection: its address and key, and a way to cut it off below whatever is spoken. Knows nothing of why it is cut.
+//! The other end of a connection: its address and key, and a way to cut it off below whatever is
+//! spoken. Knows nothing of why it is cut.
 
 use std::{
     io::{self, IoSlice},
@@ -21,7 +22,8 @@ use tokio_util::either::Either;
 
 use swell_security::certificate::PublicKey;
 
-/// A connection, plain or encrypted. The state of TLS is on the heap, so that plain sessions do not pay for it.
+/// A connection, plain or encrypted. The state of TLS is on the heap, so that plain sessions do not
+/// pay for it.
 pub type Transport = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// The other end of one connection. Each of its requests has it as an extension.
@@ -43,14 +45,19 @@ impl Peer {
         self.writer.wake();
     }
 
-    /// Keeps `guard` until the connection ends. For an upgrade, of which a connection has one at most.
+    /// Keeps `guard` until the connection ends. For an upgrade, of which a connection has one at
+    /// most.
     pub fn hold(&self, guard: impl Send + Sync + 'static) {
         self.guard.get_or_init(|| Box::new(guard));
     }
 
     fn check(&self, waiter: &AtomicWaker, context: &Context<'_>) -> io::Result<()> {
         waiter.register(context.waker());
-        if self.is_cut.load(Ordering::SeqCst) { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
+        if self.is_cut.load(Ordering::SeqCst) {
+            Err(io::ErrorKind::ConnectionAborted.into())
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -81,14 +88,22 @@ impl PeerStream {
 }
 
 impl AsyncRead for PeerStream {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         self.peer.check(&self.peer.reader, context)?;
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
 impl AsyncWrite for PeerStream {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.peer.check(&self.peer.writer, context)?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }

@@ -1,5 +1,5 @@
-//! Brings this server's state up to date before a request is refused for a token that may only be newer than that state. Strangers can
-//! ask for this, so those who wait are bounded.
+//! Brings this server's state up to date before a request is refused for a token that may only be
+//! newer than that state. Strangers can ask for this, so those who wait are bounded.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ impl Default for TokenFreshness {
 }
 
 impl TokenFreshness {
-    /// Waits until `node` has applied all that was acknowledged before this call. Its problem can be retried.
+    /// Waits until `node` has applied all that was acknowledged before this call. Its problem can
+    /// be retried.
     pub async fn wait(&self, node: &Node) -> Result<(), Problem> {
         let caught_up = async {
             let _place = self.waiting.try_acquire().ok()?;

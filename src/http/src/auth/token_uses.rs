@@ -1,6 +1,6 @@
-//! Sessions, streams and transfers by their tokens: cuts their connections when the token is revoked or expires, and those of sessions
-//! and streams when this server has lost touch with the majority, and would hear of neither news nor revocations. Knows nothing of what they
-//! carry.
+//! Sessions, streams and transfers by their tokens: cuts their connections when the token is
+//! revoked or expires, and those of sessions and streams when this server has lost touch with the
+//! majority, and would hear of neither news nor revocations. Knows nothing of what they carry.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,8 @@ use swell_model::{
 };
 use swell_raft::{FeedItem, Node};
 
-/// The least time between two looks at what was applied, so that writes wake nobody here, and the most batches of one.
+/// The least time between two looks at what was applied, so that writes wake nobody here, and the
+/// most batches of one.
 const FOLLOW_EVERY: Duration = Duration::from_millis(50);
 const FEED_ITEMS_MAX: usize = 4096;
 
@@ -60,7 +61,8 @@ impl TokenUses {
         Self { uses, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Ties the connection of `peer` to a token. The token is read again soon, since it may have been revoked since it was verified.
+    /// Ties the connection of `peer` to a token. The token is read again soon, since it may have
+    /// been revoked since it was verified.
     pub fn begin(&self, token: TokenId, peer: &Arc<Peer>, needs_majority: bool) -> TokenUse {
         let mut uses = lock(&self.uses);
         uses.next_number += 1;
@@ -84,17 +86,27 @@ impl Drop for TokenUse {
 
 async fn follow(node: Node, sessions: Arc<dyn SessionSink>, uses: Arc<Mutex<Uses>>) {
     let mut feed = node.changes();
-    while let Some(items) = timeout(EXPIRY_EVERY, feed.next_chunk(FEED_ITEMS_MAX)).await.unwrap_or(Some(Vec::new())) {
+    while let Some(items) =
+        timeout(EXPIRY_EVERY, feed.next_chunk(FEED_ITEMS_MAX)).await.unwrap_or(Some(Vec::new()))
+    {
         let now = node.now();
-        let mut due: BTreeSet<TokenId> =
-            lock(&uses).by_due.iter().take_while(|(at, ..)| *at <= now).map(|(_, token, _)| *token).collect();
+        let mut due: BTreeSet<TokenId> = lock(&uses)
+            .by_due
+            .iter()
+            .take_while(|(at, ..)| *at <= now)
+            .map(|(_, token, _)| *token)
+            .collect();
         for item in items {
             match item {
-                FeedItem::StartOver(_) => due.extend(lock(&uses).by_token.keys().map(|(token, _)| *token)),
-                FeedItem::Applied(batch) => due.extend(batch.events.iter().filter_map(|event| match event.subject {
-                    Subject::Token(token) => Some(token),
-                    _ => None,
-                })),
+                FeedItem::StartOver(_) => {
+                    due.extend(lock(&uses).by_token.keys().map(|(token, _)| *token))
+                }
+                FeedItem::Applied(batch) => {
+                    due.extend(batch.events.iter().filter_map(|event| match event.subject {
+                        Subject::Token(token) => Some(token),
+                        _ => None,
+                    }))
+                }
             }
         }
         for token in due {

@@ -1,5 +1,5 @@
-//! The objects that live attempts have uploaded to this server since it started, so that none uploads without end. Knows nothing of
-//! their bytes.
+//! The objects that live attempts have uploaded to this server since it started, so that none
+//! uploads without end. Knows nothing of their bytes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,8 @@ use std::{
 
 use swell_model::{build::assignment::AttemptKey, digest::Digest, ids::RunnerName};
 
-/// The most different objects of one attempt. It needs three, and another log for each restart of its runner at the wrong moment.
+/// The most different objects of one attempt. It needs three, and another log for each restart of
+/// its runner at the wrong moment.
 pub const OBJECTS_MAX: usize = 12;
 
 /// Digests of uploads, by runner and attempt.
@@ -16,8 +17,15 @@ pub const OBJECTS_MAX: usize = 12;
 pub struct AttemptUploads(Mutex<BTreeMap<RunnerName, BTreeMap<AttemptKey, BTreeSet<Digest>>>>);
 
 impl AttemptUploads {
-    /// Counts an upload; false beyond [`OBJECTS_MAX`]. Forgets the runner's attempts that are not among the `live` ones.
-    pub fn admit(&self, runner: RunnerName, live: &BTreeSet<AttemptKey>, attempt: AttemptKey, digest: Digest) -> bool {
+    /// Counts an upload; false beyond [`OBJECTS_MAX`]. Forgets the runner's attempts that are not
+    /// among the `live` ones.
+    pub fn admit(
+        &self,
+        runner: RunnerName,
+        live: &BTreeSet<AttemptKey>,
+        attempt: AttemptKey,
+        digest: Digest,
+    ) -> bool {
         let mut runners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let attempts = runners.entry(runner).or_default();
         attempts.retain(|attempt, _| live.contains(attempt));

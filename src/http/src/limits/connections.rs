@@ -1,6 +1,7 @@
-//! Connections without a request under way: those that have said nothing yet, and idle ones. They are bounded apart from requests, and
-//! there is always room for a new one: the one that has waited the longest is closed for it. A fleet that comes back says nothing yet
-//! either, so places of agents that are free count as room. Knows nothing of what is asked.
+//! Connections without a request under way: those that have said nothing yet, and idle ones. They
+//! are bounded apart from requests, and there is always room for a new one: the one that has waited
+//! the longest is closed for it. A fleet that comes back says nothing yet either, so places of
+//! agents that are free count as room. Knows nothing of what is asked.
 
 use std::{
     collections::BTreeMap,
@@ -81,7 +82,11 @@ impl Connection {
     pub fn accept(connections: &Arc<Connections>) -> Arc<Self> {
         let (connections, evicted) = (Arc::clone(connections), CancellationToken::new());
         let place = Some(connections.wait(evicted.clone()));
-        Arc::new(Self { connections, state: Mutex::new(State { place, ..State::default() }), evicted })
+        Arc::new(Self {
+            connections,
+            state: Mutex::new(State { place, ..State::default() }),
+            evicted,
+        })
     }
 
     /// Completes when it should be closed because others need its place.
@@ -161,7 +166,8 @@ mod tests {
         assert!(waiting.iter().all(|connection| !connection.evicted.is_cancelled()));
         let _agent = agents.try_acquire();
         let _fourth = Connection::accept(&connections);
-        let evicted: Vec<bool> = waiting.iter().map(|connection| connection.evicted.is_cancelled()).collect();
+        let evicted: Vec<bool> =
+            waiting.iter().map(|connection| connection.evicted.is_cancelled()).collect();
         assert_eq!(evicted, [true, true, false]);
     }
 
@@ -172,9 +178,16 @@ mod tests {
         let request = busy.begin();
         let (first, second) = (Connection::accept(&connections), Connection::accept(&connections));
         let third = Connection::accept(&connections);
-        assert!(first.evicted.is_cancelled() && !second.evicted.is_cancelled() && !busy.evicted.is_cancelled());
+        assert!(
+            first.evicted.is_cancelled()
+                && !second.evicted.is_cancelled()
+                && !busy.evicted.is_cancelled()
+        );
         drop(request);
-        assert!(second.evicted.is_cancelled(), "the one that is idle again has waited for less time");
+        assert!(
+            second.evicted.is_cancelled(),
+            "the one that is idle again has waited for less time"
+        );
         drop(busy);
         connections.shed(1);
         assert!(third.evicted.is_cancelled());

@@ -1,5 +1,6 @@
-//! The layer that refuses requests for their form: without exactly one `Host`, or with a body in tiny chunks, each of which costs as much
-//! as kilobytes do. Knows nothing of endpoints and senders.
+//! The layer that refuses requests for their form: without exactly one `Host`, or with a body in
+//! tiny chunks, each of which costs as much as kilobytes do. Knows nothing of endpoints and
+//! senders.
 
 use std::{
     pin::Pin,
@@ -37,19 +38,31 @@ pub async fn check(request: Request, next: Next) -> Response {
     // RFC 9112, 3.2: a proxy in front of this server may have gone by another host than it would.
     let hosts = request.headers().get_all(HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
-        return Problem::invalid(format!("the request has {hosts} `Host` headers"), "send exactly one").into_response();
+        return Problem::invalid(
+            format!("the request has {hosts} `Host` headers"),
+            "send exactly one",
+        )
+        .into_response();
     }
     if request.body().is_end_stream() {
         return next.run(request).await;
     }
     let is_refused = Arc::new(AtomicBool::new(false));
-    let request = request.map(|body| Body::new(CountedBody { body, credit: FULL_CREDIT, is_refused: Arc::clone(&is_refused) }));
+    let request = request.map(|body| {
+        Body::new(CountedBody { body, credit: FULL_CREDIT, is_refused: Arc::clone(&is_refused) })
+    });
     let response = next.run(request).await;
     if !is_refused.load(Ordering::Relaxed) {
         return response;
     }
     let detail = format!("the body arrives in chunks of less than {CHUNK_BYTES_MIN} bytes");
-    Problem::new(StatusCode::BAD_REQUEST, "tiny_chunks", detail, "send it in chunks of some kilobytes").into_response()
+    Problem::new(
+        StatusCode::BAD_REQUEST,
+        "tiny_chunks",
+        detail,
+        "send it in chunks of some kilobytes",
+    )
+    .into_response()
 }
 
 /// Credit is not saved up beyond this: a large beginning does not pay for millions of tiny chunks.
@@ -66,15 +79,22 @@ impl hyper::body::Body for CountedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else { return Poll::Ready(None) };
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else {
+            return Poll::Ready(None);
+        };
         let bytes = frame.data_ref().map_or(0, Bytes::len);
         let Some(credit) = (self.credit + bytes).checked_sub(CHUNK_BYTES_MIN) else {
             self.is_refused.store(true, Ordering::Relaxed);
             return Poll::Ready(Some(Err(axum::Error::new("the body arrives in tiny chunks"))));
         };
         self.credit = credit.min(FULL_CREDIT);
-        Poll::Ready(Some(Ok(frame.map_data(|data| if bytes < COPIED_BYTES_MAX { Bytes::copy_from_slice(&data) } else { data }))))
+        Poll::Ready(Some(Ok(frame.map_data(|data| {
+            if bytes < COPIED_BYTES_MAX { Bytes::copy_from_slice(&data) } else { data }
+        }))))
     }
 
     fn is_end_stream(&self) -> bool {

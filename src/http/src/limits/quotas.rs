@@ -1,5 +1,6 @@
-//! Limits of each principal: how many requests it begins in a second, and how many of a class it has under way. The limits of classes keep
-//! kinds of load apart; these keep one sender from taking a class for itself. Knows nothing of single endpoints.
+//! Limits of each principal: how many requests it begins in a second, and how many of a class it
+//! has under way. The limits of classes keep kinds of load apart; these keep one sender from taking
+//! a class for itself. Knows nothing of single endpoints.
 
 use std::{
     collections::HashMap,
@@ -47,16 +48,22 @@ pub enum Exceeded {
 impl Exceeded {
     /// The answer to the request of `sender`.
     pub fn answer(self, sender: Option<&Principal>) -> Response {
-        let sender = sender.map_or_else(|| "senders without a token".to_owned(), ToString::to_string);
+        let sender =
+            sender.map_or_else(|| "senders without a token".to_owned(), ToString::to_string);
         let (limit, setting) = match self {
             Self::Rate { per_second } => (format!("{per_second} requests a second"), "token_rate"),
-            Self::Concurrency { class, in_flight } => (format!("{in_flight} {} at once", class.name()), "token_concurrency"),
+            Self::Concurrency { class, in_flight } => {
+                (format!("{in_flight} {} at once", class.name()), "token_concurrency")
+            }
         };
         let detail = format!("this server allows {sender} {limit}");
         let hint = format!(
             "retry in a moment, and give each program a token with its own name; `{setting}` in the server's file sets the limit"
         );
-        let mut response = Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", detail, hint).retryable().into_response();
+        let mut response =
+            Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", detail, hint)
+                .retryable()
+                .into_response();
         // The lowest rate is one request a second.
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
         response
@@ -66,7 +73,8 @@ impl Exceeded {
 /// The use that one principal makes of its limits.
 #[derive(Debug)]
 struct Account {
-    /// When its requests so far would have been sent at exactly its rate (the generic cell rate algorithm).
+    /// When its requests so far would have been sent at exactly its rate (the generic cell rate
+    /// algorithm).
     paid_at: Instant,
     in_flight: [u32; RequestClass::COUNT],
 }
@@ -79,7 +87,8 @@ struct Accounts {
     active: usize,
 }
 
-/// The accounts of principals that have a request under way or sent one lately, and at most as many again.
+/// The accounts of principals that have a request under way or sent one lately, and at most as many
+/// again.
 #[derive(Debug)]
 pub struct Quotas {
     quota: Quota,
@@ -94,11 +103,18 @@ impl Quotas {
         Self { quota, limits, hasher: RandomState::new(), accounts: Mutex::default() }
     }
 
-    /// Counts a request until the returned share is dropped. A refused one costs nothing. All who send no token have one account, without a
-    /// rate: a stranger could use it up, and a load balancer would take this server for dead.
-    pub fn admit(&self, sender: Option<&Principal>, class: RequestClass, now: Instant) -> Result<Share, Exceeded> {
+    /// Counts a request until the returned share is dropped. A refused one costs nothing. All who
+    /// send no token have one account, without a rate: a stranger could use it up, and a load
+    /// balancer would take this server for dead.
+    pub fn admit(
+        &self,
+        sender: Option<&Principal>,
+        class: RequestClass,
+        now: Instant,
+    ) -> Result<Share, Exceeded> {
         let places = u32::try_from(self.limits.of(class)).unwrap_or(u32::MAX);
-        let (rate, concurrency) = (self.quota.rate.map(u32::from), self.quota.concurrency.map(u32::from));
+        let (rate, concurrency) =
+            (self.quota.rate.map(u32::from), self.quota.concurrency.map(u32::from));
         let half = concurrency.map(|_| places / 2);
         let (rate, concurrency) = match sender.map(|sender| sender.role) {
             None => (None, half),
@@ -110,7 +126,8 @@ impl Quotas {
         self.count(sender, class, (rate, concurrency), now)
     }
 
-    /// The same for a download of a regional cache. It asks for a whole region, so it has no rate and half of the class.
+    /// The same for a download of a regional cache. It asks for a whole region, so it has no rate
+    /// and half of the class.
     pub fn admit_cache(&self, sender: Option<&Principal>, now: Instant) -> Result<Share, Exceeded> {
         let half = u32::try_from(self.limits.of(RequestClass::Content) / 2).unwrap_or(u32::MAX);
         self.count(sender, RequestClass::Content, (None, self.quota.concurrency.map(|_| half)), now)
@@ -139,16 +156,26 @@ impl Quotas {
         Ok(Share { account: shared, class, cost })
     }
 
-    fn account(&self, sender: Option<&Principal>, class: RequestClass, now: Instant) -> Arc<Mutex<Account>> {
+    fn account(
+        &self,
+        sender: Option<&Principal>,
+        class: RequestClass,
+        now: Instant,
+    ) -> Arc<Mutex<Account>> {
         // Join tokens all have one name, and one that has ended must not keep the others out.
-        let token = sender.and_then(|sender| sender.origin.as_ref()?.token).filter(|_| class == RequestClass::Certificates);
+        let token = sender
+            .and_then(|sender| sender.origin.as_ref()?.token)
+            .filter(|_| class == RequestClass::Certificates);
         let key = self.hasher.hash_one(sender.map(|sender| (sender.role, &sender.name, token)));
         let mut accounts = lock(&self.accounts);
         if accounts.by_sender.len() >= ACCOUNTS_MIN.max(2 * accounts.active) {
-            accounts.by_sender.retain(|_, account| Arc::strong_count(account) > 1 || lock(account).paid_at > now);
+            accounts
+                .by_sender
+                .retain(|_, account| Arc::strong_count(account) > 1 || lock(account).paid_at > now);
             accounts.active = accounts.by_sender.len();
         }
-        let new = || Arc::new(Mutex::new(Account { paid_at: now, in_flight: [0; RequestClass::COUNT] }));
+        let new =
+            || Arc::new(Mutex::new(Account { paid_at: now, in_flight: [0; RequestClass::COUNT] }));
         Arc::clone(accounts.by_sender.entry(key).or_insert_with(new))
     }
 }
@@ -163,8 +190,8 @@ pub struct Share {
 }
 
 impl Share {
-    /// Counts further work of this request as another request, and returns when it may be done. It takes nothing of the burst, which stays
-    /// for the sender's other requests.
+    /// Counts further work of this request as another request, and returns when it may be done. It
+    /// takes nothing of the burst, which stays for the sender's other requests.
     pub fn reserve(&self, now: Instant) -> Instant {
         let mut account = lock(&self.account);
         let turn = account.paid_at.max(now);
@@ -191,7 +218,8 @@ mod tests {
     use swell_model::{ids::TokenId, principal::Origin};
 
     fn quotas(rate: u32, concurrency: u32) -> Quotas {
-        let quota = Quota { rate: NonZeroU32::new(rate), concurrency: NonZeroU32::new(concurrency) };
+        let quota =
+            Quota { rate: NonZeroU32::new(rate), concurrency: NonZeroU32::new(concurrency) };
         Quotas::new(quota, Limits { reads: 8, ..Limits::default() })
     }
 
@@ -202,7 +230,9 @@ mod tests {
     #[test]
     fn principal_has_its_burst_and_then_its_rate() {
         let (quotas, now) = (quotas(2, 0), Instant::now());
-        let admitted = |sender: &Principal, at| (0..999).filter(|_| quotas.admit(Some(sender), Read, at).is_ok()).count();
+        let admitted = |sender: &Principal, at| {
+            (0..999).filter(|_| quotas.admit(Some(sender), Read, at).is_ok()).count()
+        };
         assert_eq!(admitted(&viewer("eve"), now), 20);
         assert_eq!(admitted(&viewer("eve"), now + Duration::from_secs(1)), 2);
         assert_eq!(admitted(&viewer("eve"), now + 100 * BURST), 20);
@@ -212,14 +242,17 @@ mod tests {
 
     #[test]
     fn cache_has_no_rate_since_it_asks_for_a_whole_region() {
-        let (quotas, now, cache) = (quotas(2, 0), Instant::now(), Principal::new(Role::Agent, "cache"));
+        let (quotas, now, cache) =
+            (quotas(2, 0), Instant::now(), Principal::new(Role::Agent, "cache"));
         assert!((0..9999).all(|_| quotas.admit_cache(Some(&cache), now).is_ok()));
     }
 
     #[test]
     fn nobody_takes_a_whole_class() {
         let (quotas, now, eve) = (quotas(0, 5), Instant::now(), viewer("eve"));
-        let held = |sender, class| (0..99).filter_map(|_| quotas.admit(sender, class, now).ok()).collect::<Vec<_>>();
+        let held = |sender, class| {
+            (0..99).filter_map(|_| quotas.admit(sender, class, now).ok()).collect::<Vec<_>>()
+        };
         let shares = [held(Some(&eve), Watch), held(Some(&eve), Read), held(None, Read)];
         assert_eq!(shares.map(|shares| shares.len()), [5, 2, 4]);
         assert_eq!(held(Some(&eve), Watch).len(), 5, "those before have ended");
@@ -231,7 +264,9 @@ mod tests {
         let held = [1, 2].map(|token| {
             let origin = Origin { token: Some(TokenId(token)), address: [192, 0, 2, 1].into() };
             let sender = Principal::new(Role::Runner, "join").with_origin(origin);
-            (0..99).filter_map(|_| quotas.admit(Some(&sender), RequestClass::Certificates, now).ok()).collect::<Vec<_>>()
+            (0..99)
+                .filter_map(|_| quotas.admit(Some(&sender), RequestClass::Certificates, now).ok())
+                .collect::<Vec<_>>()
         });
         assert_eq!(held.map(|shares| shares.len()), [8, 8]);
     }
@@ -240,7 +275,10 @@ mod tests {
     fn streams_of_one_principal_take_turns_at_its_rate() {
         let (quotas, now) = (quotas(1, 0), Instant::now());
         let streams = [(); 2].map(|()| quotas.admit(Some(&viewer("eve")), Watch, now).unwrap());
-        assert_eq!([0, 1, 0].map(|stream| (streams[stream].reserve(now) - now).as_secs()), [2, 3, 4]);
+        assert_eq!(
+            [0, 1, 0].map(|stream| (streams[stream].reserve(now) - now).as_secs()),
+            [2, 3, 4]
+        );
     }
 
     #[test]

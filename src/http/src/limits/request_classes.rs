@@ -1,5 +1,6 @@
-//! Limits of requests by what they are for, so that no kind of load keeps another one out: a wave in which every agent fetches must not
-//! keep a rollback from being asked for. Knows nothing of single endpoints.
+//! Limits of requests by what they are for, so that no kind of load keeps another one out: a wave
+//! in which every agent fetches must not keep a rollback from being asked for. Knows nothing of
+//! single endpoints.
 
 use std::{
     any::Any,
@@ -78,9 +79,16 @@ impl RequestClass {
         Self::Dashboard,
     ];
 
-    /// Whether its requests wait for news, which a server has only while it is in touch with the majority.
+    /// Whether its requests wait for news, which a server has only while it is in touch with the
+    /// majority.
     pub(crate) fn needs_majority(self) -> bool {
-        matches!(self, RequestClass::Watch | RequestClass::Agents | RequestClass::Gateways | RequestClass::Runners)
+        matches!(
+            self,
+            RequestClass::Watch
+                | RequestClass::Agents
+                | RequestClass::Gateways
+                | RequestClass::Runners
+        )
     }
 
     /// When a client that finds the class full should come back, in seconds. Clients add jitter.
@@ -131,7 +139,9 @@ impl RequestClass {
     pub fn busy(self, version: Version) -> Response {
         let detail = format!("this server serves as many {} as it can", self.name());
         let hint = "retry after the time in `Retry-After`, or use another server";
-        let mut response = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail, hint).retryable().into_response();
+        let mut response = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail, hint)
+            .retryable()
+            .into_response();
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(self.retry_after_s()));
         if version <= Version::HTTP_11 {
             // Its place is needed for others while it waits.
@@ -144,20 +154,23 @@ impl RequestClass {
 /// How many requests of each class are under way at once, and how many connections wait for one.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Changes under way, and questions for health; 512, so that bursts of proposals still go into few log entries.
+    /// Changes under way, and questions for health; 512, so that bursts of proposals still go into
+    /// few log entries.
     pub changes: usize,
     /// 256 by default: fewer than there are threads that read state, so that a change finds one.
     pub reads: usize,
     /// Streams of events and logs that are open; 4,096.
     pub watches: usize,
-    /// Sessions of agents; 100,000: a fleet of 50,000 that comes back before its broken sessions are noticed. What the machine has may allow
-    /// fewer ([`Limits::within`]).
+    /// Sessions of agents; 100,000: a fleet of 50,000 that comes back before its broken sessions
+    /// are noticed. What the machine has may allow fewer ([`Limits::within`]).
     pub agents: usize,
-    /// Sessions of gateways; 1,088, more than are served at once, so that one that is refused hears why.
+    /// Sessions of gateways; 1,088, more than are served at once, so that one that is refused hears
+    /// why.
     pub gateways: usize,
     /// Sessions of runners; 1,024.
     pub runners: usize,
-    /// 128: they fill a link of 10 Gbit/s, and at 1 Gbit/s each piece still arrives within its time-out.
+    /// 128: they fill a link of 10 Gbit/s, and at 1 Gbit/s each piece still arrives within its
+    /// time-out.
     pub contents: usize,
     /// Uploads and fetches of git under way; 128.
     pub transfers: usize,
@@ -165,7 +178,8 @@ pub struct Limits {
     pub certificates: usize,
     /// Uploads of output under way; 8, which store some thousand a second.
     pub outputs: usize,
-    /// Connections without a request under way: those that have said nothing yet, and idle ones. 2,048; beyond it the oldest is closed.
+    /// Connections without a request under way: those that have said nothing yet, and idle ones.
+    /// 2,048; beyond it the oldest is closed.
     pub waiting: usize,
 }
 
@@ -178,10 +192,12 @@ pub struct Machine {
     pub memory: u64,
 }
 
-/// Deliveries of forges under way. Their descriptors are among those that a server keeps for other files.
+/// Deliveries of forges under way. Their descriptors are among those that a server keeps for other
+/// files.
 const HOOKS: usize = 128;
 
-/// Transfers of results, caches and layers under way, and requests of agents for secrets. Their descriptors are among those too.
+/// Transfers of results, caches and layers under way, and requests of agents for secrets. Their
+/// descriptors are among those too.
 const RESULTS: usize = 64;
 const CACHES: usize = 64;
 const LAYERS: usize = 32;
@@ -193,8 +209,8 @@ const DASHBOARD_FILES: usize = 256;
 /// Half of a fleet of 50,000: what a server has when one of three is lost, and some more.
 const AGENTS_WANTED: usize = 25_600;
 
-/// Memory of an agent's session, with what the kernel keeps for its connection, in bytes. Generous: 13 KiB were measured, without what the
-/// kernel keeps.
+/// Memory of an agent's session, with what the kernel keeps for its connection, in bytes. Generous:
+/// 13 KiB were measured, without what the kernel keeps.
 const AGENT_BYTES: u64 = 32 << 10;
 
 /// Sessions of agents may take this part of the memory: a quarter.
@@ -219,11 +235,13 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Limits that `machine` can hold. Agents give way first, because another server may take them, until there is only room for
-    /// [`AGENTS_WANTED`]; then everything else but changes: of 20,000 descriptors agents have 17,008.
+    /// Limits that `machine` can hold. Agents give way first, because another server may take them,
+    /// until there is only room for [`AGENTS_WANTED`]; then everything else but changes: of 20,000
+    /// descriptors agents have 17,008.
     #[must_use]
     pub fn within(self, machine: Machine) -> Self {
-        let by_memory = usize::try_from(machine.memory / AGENTS_MEMORY_PART / AGENT_BYTES).unwrap_or(usize::MAX);
+        let by_memory = usize::try_from(machine.memory / AGENTS_MEMORY_PART / AGENT_BYTES)
+            .unwrap_or(usize::MAX);
         let most = self.agents.min(by_memory);
         let with_agents = |limits: Self| {
             let others = limits.descriptors() - limits.agents;
@@ -233,17 +251,47 @@ impl Limits {
         if limits.agents >= most.min(AGENTS_WANTED) {
             return limits;
         }
-        let (reads, watches, gateways) = (self.reads.min(128), self.watches.min(128), self.gateways.min(32));
-        let (contents, transfers, waiting) = (self.contents.min(64), self.transfers.min(64), self.waiting.min(320));
-        with_agents(Self { reads, watches, gateways, runners: self.runners.min(32), contents, transfers, waiting, ..self })
+        let (reads, watches, gateways) =
+            (self.reads.min(128), self.watches.min(128), self.gateways.min(32));
+        let (contents, transfers, waiting) =
+            (self.contents.min(64), self.transfers.min(64), self.waiting.min(320));
+        with_agents(Self {
+            reads,
+            watches,
+            gateways,
+            runners: self.runners.min(32),
+            contents,
+            transfers,
+            waiting,
+            ..self
+        })
     }
 
     /// What is open at the most.
     fn descriptors(&self) -> usize {
-        let Self { changes, reads, watches, agents, gateways, runners, contents, transfers, certificates, outputs, waiting } =
-            self;
+        let Self {
+            changes,
+            reads,
+            watches,
+            agents,
+            gateways,
+            runners,
+            contents,
+            transfers,
+            certificates,
+            outputs,
+            waiting,
+        } = self;
         // A content's or transfer's file is open beside its connection.
-        changes + reads + watches + agents + gateways + runners + certificates + 2 * (contents + transfers + outputs) + waiting
+        changes
+            + reads
+            + watches
+            + agents
+            + gateways
+            + runners
+            + certificates
+            + 2 * (contents + transfers + outputs)
+            + waiting
     }
 
     /// The number of places in `class`.
@@ -316,7 +364,10 @@ impl<T: Unpin> hyper::body::Body for HeldBody<T> {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         Pin::new(&mut self.body).poll_frame(context)
     }
 
@@ -336,25 +387,39 @@ mod tests {
     #[test]
     fn agents_give_way_where_descriptors_are_few() {
         let limits = Limits::default();
-        let machine = |open_files: usize, gibibytes: u64| Machine { descriptors: open_files - 1536, memory: gibibytes << 30 };
+        let machine = |open_files: usize, gibibytes: u64| Machine {
+            descriptors: open_files - 1536,
+            memory: gibibytes << 30,
+        };
         assert_eq!(limits.clone().within(machine(1 << 20, 64)).descriptors(), limits.descriptors());
         let usual = limits.clone().within(machine(1 << 16, 64));
-        assert_eq!((usual.descriptors(), usual.gateways), ((1 << 16) - 1536, limits.gateways), "only agents are fewer");
+        assert_eq!(
+            (usual.descriptors(), usual.gateways),
+            ((1 << 16) - 1536, limits.gateways),
+            "only agents are fewer"
+        );
         let few = limits.clone().within(machine(20_000, 64));
         assert_eq!(few.descriptors(), 20_000 - 1536);
         assert!(few.agents >= 17_000, "a third of a large fleet still fits: {few:?}");
         assert_eq!(few.changes, limits.changes, "changes never give way");
         assert!(
-            [few.reads, few.watches, few.gateways, few.contents, few.transfers, few.waiting].iter().all(|limit| *limit >= 32)
+            [few.reads, few.watches, few.gateways, few.contents, few.transfers, few.waiting]
+                .iter()
+                .all(|limit| *limit >= 32)
         );
-        // Clients keep their connections between requests, and one that is closed just then costs them a request.
+        // Clients keep their connections between requests, and one that is closed just then costs
+        // them a request.
         assert!(few.waiting > 256, "{few:?}");
         assert_eq!(limits.within(Machine { descriptors: 0, memory: 64 << 30 }).agents, 0);
     }
 
     #[test]
     fn server_takes_the_agents_of_a_lost_one_of_three_unless_memory_is_scarce() {
-        let agents = |gibibytes: u64| Limits::default().within(Machine { descriptors: 500_000, memory: gibibytes << 30 }).agents;
+        let agents = |gibibytes: u64| {
+            Limits::default()
+                .within(Machine { descriptors: 500_000, memory: gibibytes << 30 })
+                .agents
+        };
         assert!(agents(4) > 50_000 / 2 * 5 / 4, "{}", agents(4));
         assert_eq!(agents(1), 8192);
     }
@@ -375,7 +440,11 @@ mod tests {
     fn full_class_leaves_the_others_their_capacity() {
         let slots = RequestSlots::new(&Limits { contents: 1, ..Limits::default() });
         let slot = slots.enter(RequestClass::Content);
-        assert!(slot.is_some() && slots.enter(RequestClass::Content).is_none() && slots.enter(RequestClass::Transfer).is_some());
+        assert!(
+            slot.is_some()
+                && slots.enter(RequestClass::Content).is_none()
+                && slots.enter(RequestClass::Transfer).is_some()
+        );
         drop(slot);
         assert!(slots.enter(RequestClass::Content).is_some());
     }

@@ -8,7 +8,8 @@ use std::{
 use super::declarations::{ARTIFACT_BYTES_SERVED, PROPOSE_SECONDS};
 use swell_system::metrics::Scrape;
 
-/// Upper bounds of the buckets of proposal latency, in milliseconds; a bucket without a bound follows.
+/// Upper bounds of the buckets of proposal latency, in milliseconds; a bucket without a bound
+/// follows.
 const BOUNDS_MS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000];
 
 /// Meters of this server's API: proposal latency, and bytes of artifacts served.
@@ -37,6 +38,12 @@ impl Meters {
         out.add(&ARTIFACT_BYTES_SERVED, &[], self.artifact_bytes.load(Ordering::Relaxed) as f64);
         let bounds = BOUNDS_MS.map(|bound| bound as f64 / 1000.0);
         let counts = self.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed));
-        out.add_histogram(&PROPOSE_SECONDS, &[], &bounds, &counts, self.sum_us.load(Ordering::Relaxed) as f64 / 1e6);
+        out.add_histogram(
+            &PROPOSE_SECONDS,
+            &[],
+            &bounds,
+            &counts,
+            self.sum_us.load(Ordering::Relaxed) as f64 / 1e6,
+        );
     }
 }

@@ -36,8 +36,11 @@ pub async fn text(app: &App) -> Result<String, Problem> {
             out.add(&metric::RAFT_TERM, &[], status.term as f64);
             out.add(&metric::APPLIED_INDEX, &[], view.applied() as f64);
             out.add(&metric::LOG_INDEX, &[], status.last_log.unwrap_or_default() as f64);
-            for (what, bytes) in [("log", status.log_bytes), ("state", status.state_bytes), ("snapshots", status.snapshot_bytes)]
-            {
+            for (what, bytes) in [
+                ("log", status.log_bytes),
+                ("state", status.state_bytes),
+                ("snapshots", status.snapshot_bytes),
+            ] {
                 out.add(&metric::DISK_BYTES, &[&what], bytes as f64);
             }
             of_state(view, &mut out)?;
@@ -63,16 +66,27 @@ pub async fn text(app: &App) -> Result<String, Problem> {
 fn of_queue(QueueStatus { demand, runners, .. }: &QueueStatus, out: &mut Scrape) {
     out.add(&metric::RUNNERS_READY, &[], runners.len() as f64);
     out.add(&metric::BUILDS_DEMANDING, &[], demand.len() as f64);
-    let offered: Vec<Resources> = runners.iter().map(|capacity| capacity.runner.resources).collect();
+    let offered: Vec<Resources> =
+        runners.iter().map(|capacity| capacity.runner.resources).collect();
     let free: Vec<Resources> = runners.iter().map(|capacity| capacity.left).collect();
     for (what, all) in [("offered", &offered), ("free", &free), ("demanded", demand)] {
-        out.add(&metric::BUILD_CPUS, &[&what], all.iter().fold(0.0, |sum, one| sum + f64::from(one.cpu_millis) / 1000.0));
-        out.add(&metric::BUILD_MEMORY_BYTES, &[&what], all.iter().fold(0.0, |sum, one| sum + one.memory.0 as f64));
+        out.add(
+            &metric::BUILD_CPUS,
+            &[&what],
+            all.iter().fold(0.0, |sum, one| sum + f64::from(one.cpu_millis) / 1000.0),
+        );
+        out.add(
+            &metric::BUILD_MEMORY_BYTES,
+            &[&what],
+            all.iter().fold(0.0, |sum, one| sum + one.memory.0 as f64),
+        );
     }
 }
 
 fn of_fetches(FetchTotals { bytes, dropped, pending }: FetchTotals, out: &mut Scrape) {
-    for (source, bytes) in [("servers", bytes.servers), ("caches", bytes.caches), ("peers", bytes.peers)] {
+    for (source, bytes) in
+        [("servers", bytes.servers), ("caches", bytes.caches), ("peers", bytes.peers)]
+    {
         out.add(&metric::FETCHED_BYTES, &[&source], bytes as f64);
     }
     out.add(&metric::FETCHES_PENDING, &[], pending as f64);
@@ -83,7 +97,8 @@ fn of_servers(survey: &Survey, out: &mut Scrape) {
     let (servers, healthy) = (&survey.servers, survey.healthy());
     out.add(&metric::SERVERS, &[], servers.members.len() as f64);
     out.add(&metric::SERVERS_HEALTHY, &[], healthy.len() as f64);
-    let tolerance = failure_tolerance(&servers.in_state(ServerState::Voter), &healthy).map_or(-1.0, |voters| voters as f64);
+    let tolerance = failure_tolerance(&servers.in_state(ServerState::Voter), &healthy)
+        .map_or(-1.0, |voters| voters as f64);
     out.add(&metric::FAILURE_TOLERANCE, &[], tolerance);
     let diverged = servers.members.values().filter(|server| server.has_diverged).count();
     out.add(&metric::SERVERS_DIVERGED, &[], diverged as f64);
@@ -111,16 +126,26 @@ fn of_state(view: &View, out: &mut Scrape) -> Result<(), Problem> {
 
     for state in BuildState::ALL.into_iter().filter(|state| !state.is_end()) {
         let count: Option<BuildCount> = view.get(&key(state.name()))?;
-        out.add(&metric::BUILDS_OPEN, &[&state.name()], count.map_or(0, |count| count.count) as f64);
+        out.add(
+            &metric::BUILDS_OPEN,
+            &[&state.name()],
+            count.map_or(0, |count| count.count) as f64,
+        );
     }
 
     let mut rollouts: BTreeMap<&'static str, u64> = BTreeMap::new();
     for id in OpenRollout::all(view)? {
         let rollout: Option<RolloutHead> = view.get(&key(id.0))?;
-        *rollouts.entry(rollout.map_or(RolloutState::Blocked, |rollout| rollout.state).name()).or_default() += 1;
+        *rollouts
+            .entry(rollout.map_or(RolloutState::Blocked, |rollout| rollout.state).name())
+            .or_default() += 1;
     }
     for state in RolloutState::ALL.into_iter().filter(|state| !state.is_end()) {
-        out.add(&metric::ROLLOUTS_OPEN, &[&state.name()], rollouts.remove(state.name()).unwrap_or_default() as f64);
+        out.add(
+            &metric::ROLLOUTS_OPEN,
+            &[&state.name()],
+            rollouts.remove(state.name()).unwrap_or_default() as f64,
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Reads what left state for the archive, within bounds a request, and continues lists of state there. Knows nothing of routes.
+//! Reads what left state for the archive, within bounds a request, and continues lists of state
+//! there. Knows nothing of routes.
 
 use std::sync::Arc;
 
@@ -32,7 +33,10 @@ use swell_raft::View;
 const OVER_LIMIT: &str = "archive_limit";
 
 /// The segments of `kind` that state names, those with the latest content first.
-pub fn roots<T: ReadTables>(tables: &T, kind: ArchiveKind) -> Result<Vec<SegmentSummary>, TablesError> {
+pub fn roots<T: ReadTables>(
+    tables: &T,
+    kind: ArchiveKind,
+) -> Result<Vec<SegmentSummary>, TablesError> {
     Ok(segments_of(tables, kind)?.into_iter().map(|segment| segment.summary).collect())
 }
 
@@ -41,7 +45,8 @@ pub fn sealed_up_to<T: ReadTables>(tables: &T) -> Result<EventSeq, TablesError> 
     Ok(Cluster::load(tables)?.events_archived_to)
 }
 
-/// One read of the archive. What it reads may be merged meanwhile: then the segments that state names now are read instead.
+/// One read of the archive. What it reads may be merged meanwhile: then the segments that state
+/// names now are read instead.
 struct ArchiveRead<'a> {
     app: &'a App,
     kind: ArchiveKind,
@@ -84,7 +89,12 @@ fn problem(error: SegmentError) -> Problem {
         SegmentError::Damaged { .. } | SegmentError::UnknownFormat { .. } => {
             tracing::error!(%error, "archive cannot be read");
             let hint = "what is newer than the archive is not concerned";
-            Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "archive_unreadable", error.to_string(), hint)
+            Problem::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "archive_unreadable",
+                error.to_string(),
+                hint,
+            )
         }
         error => Problem::internal(error),
     }
@@ -125,7 +135,12 @@ pub async fn page<R: DeserializeOwned>(
 }
 
 /// Up to `limit` events after `cursor` that are `wanted`, from the archive.
-pub async fn events(app: &App, cursor: EventSeq, wanted: Wanted<'_>, limit: usize) -> Result<EventsRead, Problem> {
+pub async fn events(
+    app: &App,
+    cursor: EventSeq,
+    wanted: Wanted<'_>,
+    limit: usize,
+) -> Result<EventsRead, Problem> {
     let mut archive = ArchiveRead::begin(app, ArchiveKind::Events).await?;
     loop {
         let roots = archive.roots().await?;
@@ -136,7 +151,8 @@ pub async fn events(app: &App, cursor: EventSeq, wanted: Wanted<'_>, limit: usiz
     }
 }
 
-/// About `limit` archived events before `before`, newest first, among which are all that are `wanted` and within `window`.
+/// About `limit` archived events before `before`, newest first, among which are all that are
+/// `wanted` and within `window`.
 pub async fn earlier_events(
     app: &App,
     before: EventSeq,
@@ -147,14 +163,16 @@ pub async fn earlier_events(
     let mut archive = ArchiveRead::begin(app, ArchiveKind::Events).await?;
     loop {
         let roots = archive.roots().await?;
-        let events = events_before(&mut archive.reader, roots, before, window, (wanted, limit)).await;
+        let events =
+            events_before(&mut archive.reader, roots, before, window, (wanted, limit)).await;
         if let Some(answer) = archive.answer(events) {
             return answer;
         }
     }
 }
 
-/// The newest archived events about `subject` that happened within `window`, oldest first, at most `limit`.
+/// The newest archived events about `subject` that happened within `window`, oldest first, at most
+/// `limit`.
 pub async fn events_about(
     app: &App,
     subject: &Subject,
@@ -171,7 +189,8 @@ pub async fn events_about(
     }
 }
 
-/// A part of a list, the last first: its items, and the key of the last record that was looked at where more may follow.
+/// A part of a list, the last first: its items, and the key of the last record that was looked at
+/// where more may follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part<R, K> {
     pub items: Vec<R>,
@@ -222,8 +241,9 @@ impl Numbered for Rollout {
     }
 }
 
-/// Continues the part of a list that is in state with the records of the archive, up to `limit` in all. `order` is that of the list, below
-/// the same record. `keep` is its filter, where it has one beside the pipeline.
+/// Continues the part of a list that is in state with the records of the archive, up to `limit` in
+/// all. `order` is that of the list, below the same record. `keep` is its filter, where it has one
+/// beside the pipeline.
 pub async fn continued<R: Numbered>(
     app: &App,
     order: &Order,
@@ -256,7 +276,11 @@ pub async fn continued<R: Numbered>(
 }
 
 /// Reads `count` records, or `fewer` where the store is too slow for that.
-async fn read_or_fewer<T, F>(count: usize, fewer: usize, read: impl Fn(usize) -> F) -> Result<T, Problem>
+async fn read_or_fewer<T, F>(
+    count: usize,
+    fewer: usize,
+    read: impl Fn(usize) -> F,
+) -> Result<T, Problem>
 where
     F: Future<Output = Result<T, Problem>>,
 {
@@ -267,7 +291,8 @@ where
     read(fewer).await
 }
 
-/// Ends the list of a pipeline at the first record that is older than the pipeline: it and all below are of a former one of the name.
+/// Ends the list of a pipeline at the first record that is older than the pipeline: it and all
+/// below are of a former one of the name.
 pub fn until_former_pipeline<R>(
     app: &App,
     order: &Order,
@@ -275,8 +300,13 @@ pub fn until_former_pipeline<R>(
     created_at: impl Fn(&R) -> Timestamp,
 ) -> Result<RecordsRead<R>, Problem> {
     let Order::Number { pipeline: Some(name), .. } = order else { return Ok(read) };
-    let Some(pipeline) = app.read_here(|view| Ok(view.get::<Pipeline>(&key(name.as_str()))?))? else { return Ok(read) };
-    if let Some(former) = read.records.iter().position(|record| created_at(record) < pipeline.created_at) {
+    let Some(pipeline) = app.read_here(|view| Ok(view.get::<Pipeline>(&key(name.as_str()))?))?
+    else {
+        return Ok(read);
+    };
+    if let Some(former) =
+        read.records.iter().position(|record| created_at(record) < pipeline.created_at)
+    {
         read.records.truncate(former);
         read.more_after = None;
     }
@@ -284,7 +314,12 @@ pub fn until_former_pipeline<R>(
 }
 
 /// One list of both parts, with at most `limit` items. A record that both have is state's.
-pub fn merge<R, K: Ord + Clone>(live: Part<R, K>, archived: Part<R, K>, limit: usize, key: impl Fn(&R) -> K) -> Part<R, K> {
+pub fn merge<R, K: Ord + Clone>(
+    live: Part<R, K>,
+    archived: Part<R, K>,
+    limit: usize,
+    key: impl Fn(&R) -> K,
+) -> Part<R, K> {
     // Below it, one of the parts was not looked at.
     let floor = live.more_below.clone().max(archived.more_below.clone());
     let mut items: Vec<R> = live.items;
@@ -309,8 +344,12 @@ mod tests {
 
     #[tokio::test]
     async fn slow_store_is_asked_for_fewer_records() {
-        let over_limit = || problem(SegmentError::OverLimit { bytes: 1, took: swell_model::units::Millis(5000) });
-        let read = |count: usize| std::future::ready(if count > 50 { Err(over_limit()) } else { Ok(count) });
+        let over_limit = || {
+            problem(SegmentError::OverLimit { bytes: 1, took: swell_model::units::Millis(5000) })
+        };
+        let read = |count: usize| {
+            std::future::ready(if count > 50 { Err(over_limit()) } else { Ok(count) })
+        };
         assert_eq!(read_or_fewer(500, 50, read).await.ok(), Some(50));
         assert_eq!(read_or_fewer(40, 10, read).await.ok(), Some(40));
         assert_eq!(read_or_fewer(500, 60, read).await.ok(), None);
@@ -319,10 +358,20 @@ mod tests {
     #[test]
     fn list_of_state_and_archive_has_no_gap_and_nothing_twice() {
         let merged = |live, archived, limit| merge(live, archived, limit, |item| *item);
-        assert_eq!(merged(part(&[9, 7], None), part(&[8, 7, 3], None), 9), part(&[9, 8, 7, 3], None));
-        // State was only read down to 7: what the archive has below would come before what state has there.
-        assert_eq!(merged(part(&[9, 7], Some(7)), part(&[8, 3], None), 9), part(&[9, 8, 7], Some(7)));
-        assert_eq!(merged(part(&[9, 2], None), part(&[8, 6], Some(6)), 9), part(&[9, 8, 6], Some(6)));
+        assert_eq!(
+            merged(part(&[9, 7], None), part(&[8, 7, 3], None), 9),
+            part(&[9, 8, 7, 3], None)
+        );
+        // State was only read down to 7: what the archive has below would come before what state
+        // has there.
+        assert_eq!(
+            merged(part(&[9, 7], Some(7)), part(&[8, 3], None), 9),
+            part(&[9, 8, 7], Some(7))
+        );
+        assert_eq!(
+            merged(part(&[9, 2], None), part(&[8, 6], Some(6)), 9),
+            part(&[9, 8, 6], Some(6))
+        );
         assert_eq!(merged(part(&[9, 7], None), part(&[8], None), 2), part(&[9, 8], Some(8)));
         assert_eq!(merged(part(&[], None), part(&[], None), 2), part(&[], None));
     }

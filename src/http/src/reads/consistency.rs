@@ -1,5 +1,5 @@
-//! How recent the state behind an answer is. A server catches up with the leader before it reads, so clients see their own changes on every
-//! server. Knows nothing of what is read.
+//! How recent the state behind an answer is. A server catches up with the leader before it reads,
+//! so clients see their own changes on every server. Knows nothing of what is read.
 
 use axum::{
     extract::Request,
@@ -15,16 +15,22 @@ use swell_raft::Node;
 
 use crate::{auth::access_rules::Rule, limits::request_classes::RequestClass, problem::Problem};
 
-/// With the value [`LOCAL`]: a request that accepts this server's state as it is, or an answer that had to do with it.
+/// With the value [`LOCAL`]: a request that accepts this server's state as it is, or an answer that
+/// had to do with it.
 const CONSISTENCY_HEADER: HeaderName = HeaderName::from_static("swell-consistency");
 const LOCAL: &str = "local";
 
 /// Paths that tell of this server itself, and matter most when there is no leader.
-const LOCAL_PATHS: [&str; 5] = ["/metrics", "/v1/cluster", "/v1/cluster/ca", "/v1/cluster/servers", "/v1/whoami"];
+const LOCAL_PATHS: [&str; 5] =
+    ["/metrics", "/v1/cluster", "/v1/cluster/ca", "/v1/cluster/servers", "/v1/whoami"];
 
-/// Passes a request to its endpoint once state is as recent as that needs. Changes and sessions see to it themselves.
+/// Passes a request to its endpoint once state is as recent as that needs. Changes and sessions see
+/// to it themselves.
 pub async fn run(node: &Node, rule: &Rule, request: Request, next: Next) -> Response {
-    let reads = matches!(rule.class, RequestClass::Read | RequestClass::Watch | RequestClass::Content | RequestClass::Transfer);
+    let reads = matches!(
+        rule.class,
+        RequestClass::Read | RequestClass::Watch | RequestClass::Content | RequestClass::Transfer
+    );
     if !reads
         || LOCAL_PATHS.contains(&rule.path.as_str())
         || request.headers().get(CONSISTENCY_HEADER).is_some_and(|value| value == LOCAL)
@@ -33,7 +39,9 @@ pub async fn run(node: &Node, rule: &Rule, request: Request, next: Next) -> Resp
     }
     let is_one_resource = rule.class == RequestClass::Read && rule.path.ends_with('}');
     // Boxed, since no change comes here.
-    let Err(error) = Box::pin(catch_up(node, is_one_resource)).await else { return next.run(request).await };
+    let Err(error) = Box::pin(catch_up(node, is_one_resource)).await else {
+        return next.run(request).await;
+    };
     if !is_one_resource {
         let mut response = next.run(request).await;
         // What this server lacks or forbids may have been created or allowed since.
@@ -44,8 +52,13 @@ pub async fn run(node: &Node, rule: &Rule, request: Request, next: Next) -> Resp
     }
     match error {
         ProposeError::TimedOut => {
-            let (detail, hint) = ("this server is behind the leader", "retry in a few seconds, or use another server");
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", detail, hint).retryable().into_response()
+            let (detail, hint) = (
+                "this server is behind the leader",
+                "retry in a few seconds, or use another server",
+            );
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", detail, hint)
+                .retryable()
+                .into_response()
         }
         error => Problem::from(error).into_response(),
     }

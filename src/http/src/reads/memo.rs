@@ -1,5 +1,6 @@
-//! Answers that many ask for and that are expensive to work out: done once for all who ask, and kept until state changes, or for several times
-//! as long as it took. Knows nothing of what is asked.
+//! Answers that many ask for and that are expensive to work out: done once for all who ask, and
+//! kept until state changes, or for several times as long as it took. Knows nothing of what is
+//! asked.
 
 use std::{
     collections::HashMap,
@@ -8,8 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// An answer is kept for so many times as long as it took, so that this takes at most a tenth of one processor for each subject, however
-/// fast state changes and however many ask.
+/// An answer is kept for so many times as long as it took, so that this takes at most a tenth of
+/// one processor for each subject, however fast state changes and however many ask.
 const KEPT_FOR_TIMES: u32 = 9;
 
 /// Answers by key, each worked out by one thread at a time.
@@ -41,8 +42,8 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
         Self { kept_max, answers: Mutex::default(), decided: Condvar::new() }
     }
 
-    /// The answer as of the log index `applied`, or an older one, where it is expensive or not older than `kept_for`. `is_enough`: whether an
-    /// older one will do, given with its log index.
+    /// The answer as of the log index `applied`, or an older one, where it is expensive or not
+    /// older than `kept_for`. `is_enough`: whether an older one will do, given with its log index.
     ///
     /// # Errors
     /// Those of `decide`, of which nothing is kept.
@@ -56,11 +57,14 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
     ) -> Result<Arc<V>, E> {
         let mut answers = self.lock();
         loop {
-            let slot = answers.entry(key.clone()).or_insert(Slot { latest: None, is_deciding: false });
+            let slot =
+                answers.entry(key.clone()).or_insert(Slot { latest: None, is_deciding: false });
             let is_deciding = slot.is_deciding;
             if let Some(latest) = &slot.latest {
-                let is_kept = is_deciding || latest.at.elapsed() < kept_for.max(latest.took * KEPT_FOR_TIMES);
-                if latest.applied >= applied || is_kept && is_enough(&latest.answer, latest.applied) {
+                let is_kept =
+                    is_deciding || latest.at.elapsed() < kept_for.max(latest.took * KEPT_FOR_TIMES);
+                if latest.applied >= applied || is_kept && is_enough(&latest.answer, latest.applied)
+                {
                     return Ok(Arc::clone(&latest.answer));
                 }
             }
@@ -74,7 +78,12 @@ impl<K: Clone + Eq + Hash, V> Memo<K, V> {
         let deciding = Deciding { memo: self, key: key.clone() };
         let began = Instant::now();
         let answer = Arc::new(decide()?);
-        let latest = Decided { answer: Arc::clone(&answer), applied, at: Instant::now(), took: began.elapsed() };
+        let latest = Decided {
+            answer: Arc::clone(&answer),
+            applied,
+            at: Instant::now(),
+            took: began.elapsed(),
+        };
         let mut answers = self.lock();
         if let Some(slot) = answers.get_mut(&key) {
             slot.latest = Some(latest);
@@ -134,7 +143,10 @@ mod tests {
                         thread::yield_now();
                         Ok::<_, Infallible>("a wait")
                     };
-                    assert_eq!(*memo.get(7, 5, Duration::ZERO, |_, _| true, decide).unwrap(), "a wait");
+                    assert_eq!(
+                        *memo.get(7, 5, Duration::ZERO, |_, _| true, decide).unwrap(),
+                        "a wait"
+                    );
                 });
             }
         });
@@ -165,15 +177,32 @@ mod tests {
             }
         });
         let bound = 1 + began.elapsed().as_millis() / (took * (KEPT_FOR_TIMES + 1)).as_millis();
-        assert!(u128::from(made.load(Ordering::Relaxed)) <= bound, "{made:?} decisions, at most {bound}");
+        assert!(
+            u128::from(made.load(Ordering::Relaxed)) <= bound,
+            "{made:?} decisions, at most {bound}"
+        );
     }
 
     #[test]
     fn older_answer_that_lacks_what_is_asked_for_is_decided_again() {
         let (memo, decided) = (Memo::new(1), Ok::<u32, Infallible>);
         assert_eq!(*memo.get((), 1, Duration::MAX, |_, _| true, || decided(1)).unwrap(), 1);
-        assert_eq!(*memo.get((), 2, Duration::MAX, |answer, applied| (*answer, applied) == (1, 1), || decided(2)).unwrap(), 1);
-        assert_eq!(*memo.get((), 2, Duration::MAX, |answer, _| *answer == 2, || decided(2)).unwrap(), 2);
+        assert_eq!(
+            *memo
+                .get(
+                    (),
+                    2,
+                    Duration::MAX,
+                    |answer, applied| (*answer, applied) == (1, 1),
+                    || decided(2)
+                )
+                .unwrap(),
+            1
+        );
+        assert_eq!(
+            *memo.get((), 2, Duration::MAX, |answer, _| *answer == 2, || decided(2)).unwrap(),
+            2
+        );
     }
 
     #[test]
@@ -183,7 +212,11 @@ mod tests {
         let (hour, now) = (Duration::from_secs(3600), Duration::ZERO);
         assert_eq!(*memo.get((), 1, hour, |_, _| true, decide(1)).unwrap(), 1);
         assert_eq!(*memo.get((), 2, hour, |_, _| true, decide(2)).unwrap(), 1);
-        assert_eq!(*memo.get((), 2, hour, |_, _| false, decide(3)).unwrap(), 3, "the rollout is at another stage");
+        assert_eq!(
+            *memo.get((), 2, hour, |_, _| false, decide(3)).unwrap(),
+            3,
+            "the rollout is at another stage"
+        );
         // Kept for as long as its cost says, which is next to nothing.
         while *memo.get((), 3, now, |_, _| true, decide(4)).unwrap() != 4 {}
     }
@@ -191,9 +224,17 @@ mod tests {
     #[test]
     fn failed_decision_is_made_again_and_kept_answers_are_bounded() {
         let memo = Memo::new(3);
-        assert_eq!(memo.get(1, 1, Duration::ZERO, |_: &u32, _| true, || Err("broken")).unwrap_err(), "broken");
+        assert_eq!(
+            memo.get(1, 1, Duration::ZERO, |_: &u32, _| true, || Err("broken")).unwrap_err(),
+            "broken"
+        );
         for key in 0..10 {
-            assert_eq!(*memo.get(key, 1, Duration::ZERO, |_, _| true, || Ok::<_, Infallible>(key)).unwrap(), key);
+            assert_eq!(
+                *memo
+                    .get(key, 1, Duration::ZERO, |_, _| true, || Ok::<_, Infallible>(key))
+                    .unwrap(),
+                key
+            );
         }
         assert_eq!(memo.lock().len(), 3);
     }

@@ -1,5 +1,5 @@
-//! Pagination: the cursor is the key of the last item, so that items added or removed meanwhile shift nothing.
-//! Knows nothing of what is listed.
+//! Pagination: the cursor is the key of the last item, so that items added or removed meanwhile
+//! shift nothing. Knows nothing of what is listed.
 
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -12,8 +12,8 @@ use swell_model::tables::{Key, ReadTables, Record, Scan, TablesError};
 pub const LIMIT_DEFAULT: usize = 50;
 /// The largest page size.
 pub const LIMIT_MAX: usize = 500;
-/// How many records one request looks at for a filter that few of them match: it costs what the largest page does. The page may then be
-/// short, with a cursor.
+/// How many records one request looks at for a filter that few of them match: it costs what the
+/// largest page does. The page may then be short, with a cursor.
 pub const DECODED_MAX: usize = LIMIT_MAX;
 
 /// Pagination of a list.
@@ -34,10 +34,14 @@ pub fn limit(asked: Option<usize>) -> Result<usize, Problem> {
     if (1..=LIMIT_MAX).contains(&limit) {
         return Ok(limit);
     }
-    Err(Problem::invalid(format!("`limit` is {limit}"), format!("use 1 to {LIMIT_MAX}, and `cursor` for further pages")))
+    Err(Problem::invalid(
+        format!("`limit` is {limit}"),
+        format!("use 1 to {LIMIT_MAX}, and `cursor` for further pages"),
+    ))
 }
 
-/// The states that the filter `wanted` names: one of `all`, or `open` or `ended`. `kind` is the plural noun for messages.
+/// The states that the filter `wanted` names: one of `all`, or `open` or `ended`. `kind` is the
+/// plural noun for messages.
 pub fn states<S: Copy>(
     wanted: &str,
     kind: &str,
@@ -63,11 +67,15 @@ pub fn states<S: Copy>(
 pub fn cursor<T: std::str::FromStr>(text: &Option<String>) -> Result<Option<T>, Problem> {
     let parsed = text.as_deref().map(str::parse).transpose();
     parsed.map_err(|_| {
-        Problem::unprocessable("`cursor` is not a cursor of this list", "send `next` of the previous page unchanged")
+        Problem::unprocessable(
+            "`cursor` is not a cursor of this list",
+            "send `next` of the previous page unchanged",
+        )
     })
 }
 
-/// At most `limit` records of `scan` that `keep` accepts. If more may follow, also the last decoded record.
+/// At most `limit` records of `scan` that `keep` accepts. If more may follow, also the last decoded
+/// record.
 pub fn collect<T: ReadTables, R: Record>(
     tables: &T,
     mut scan: Scan,
@@ -103,7 +111,8 @@ pub fn collect<T: ReadTables, R: Record>(
     }
 }
 
-/// At most `limit` records that `find` returns for the records of an index. If more may follow, also the last decoded index record.
+/// At most `limit` records that `find` returns for the records of an index. If more may follow,
+/// also the last decoded index record.
 pub fn collect_indexed<T: ReadTables, I: Record, R>(
     tables: &T,
     scan: Scan,
@@ -149,7 +158,9 @@ mod tests {
     fn tables(count: u64) -> MemoryTables {
         let mut tables = MemoryTables::new();
         for number in 0..count {
-            tables.put(&OpenBuild { build: BuildId(number), pipeline: "shop".parse().unwrap() }).unwrap();
+            tables
+                .put(&OpenBuild { build: BuildId(number), pipeline: "shop".parse().unwrap() })
+                .unwrap();
         }
         tables
     }
@@ -160,7 +171,11 @@ mod tests {
             let tables = tables(count);
             let (mut seen, mut after) = (Vec::new(), None);
             loop {
-                let (page, last) = collect::<_, OpenBuild>(&tables, scan(Key::all(), after), 8, |b| b.build.0 % 2 == 1).unwrap();
+                let (page, last) =
+                    collect::<_, OpenBuild>(&tables, scan(Key::all(), after), 8, |b| {
+                        b.build.0 % 2 == 1
+                    })
+                    .unwrap();
                 assert!(page.len() <= 8);
                 seen.extend(page.into_iter().map(|open| open.build.0));
                 match last {
@@ -190,15 +205,20 @@ mod tests {
     #[test]
     fn page_without_a_filter_reads_one_record_more_than_it_has() {
         let tables = Counting(tables(1000), Cell::new(0));
-        let (page, last) = collect::<_, OpenBuild>(&tables, scan(Key::all(), None), 50, |_| true).unwrap();
+        let (page, last) =
+            collect::<_, OpenBuild>(&tables, scan(Key::all(), None), 50, |_| true).unwrap();
         assert_eq!((page.len(), last.map(|last| last.build.0), tables.1.get()), (50, Some(49), 51));
     }
 
     #[test]
     fn filter_that_nothing_matches_reads_as_much_as_the_largest_page() {
         let tables = Counting(tables(2000), Cell::new(0));
-        let (page, last) = collect::<_, OpenBuild>(&tables, scan(Key::all(), None), 50, |_| false).unwrap();
-        assert_eq!((page.len(), last.map(|last| last.build.0), tables.1.get()), (0, Some(499), 501));
+        let (page, last) =
+            collect::<_, OpenBuild>(&tables, scan(Key::all(), None), 50, |_| false).unwrap();
+        assert_eq!(
+            (page.len(), last.map(|last| last.build.0), tables.1.get()),
+            (0, Some(499), 501)
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Answers that read every pipeline or every target, worked out once for all who ask. Knows nothing of requests.
+//! Answers that read every pipeline or every target, worked out once for all who ask. Knows nothing
+//! of requests.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,7 +32,8 @@ pub struct Summaries {
     maps: Memo<Option<PipelineName>, (FleetLayoutView, FleetMapView)>,
 }
 
-/// The names of all pipelines, and everything of theirs that a person should look at, the gravest first.
+/// The names of all pipelines, and everything of theirs that a person should look at, the gravest
+/// first.
 pub struct AllPipelines {
     pub names: Vec<PipelineName>,
     pub attention: Vec<AttentionView>,
@@ -46,11 +48,21 @@ impl Default for Summaries {
 impl Summaries {
     /// The summary of all pipelines. Blocking.
     pub fn pipelines(&self, view: &View, waits: &Waits) -> Result<Arc<AllPipelines>, Problem> {
-        self.pipelines.get((), view.applied(), Duration::ZERO, |_, _| true, || all_pipelines(view, waits))
+        self.pipelines.get(
+            (),
+            view.applied(),
+            Duration::ZERO,
+            |_, _| true,
+            || all_pipelines(view, waits),
+        )
     }
 
     /// The layout and the whole map, of one pipeline or of all. Blocking.
-    pub fn map(&self, view: &View, pipeline: Option<PipelineName>) -> Result<Arc<(FleetLayoutView, FleetMapView)>, Problem> {
+    pub fn map(
+        &self,
+        view: &View,
+        pipeline: Option<PipelineName>,
+    ) -> Result<Arc<(FleetLayoutView, FleetMapView)>, Problem> {
         let read = || Ok(map::views(FleetMap::of(view, pipeline.as_ref())?));
         self.maps.get(pipeline.clone(), view.applied(), Duration::ZERO, |_, _| true, read)
     }
@@ -76,9 +88,15 @@ fn all_pipelines(view: &View, waits: &Waits) -> Result<AllPipelines, Problem> {
             attention.push(AttentionView::broken(deployment, health));
         }
         let ended = bad_end(deployment).map(|(kind, past)| (kind, past.rollout));
-        let open = deployment.rollout.into_iter().chain(deployment.next).map(|id| (AttentionKind::NeedsDecision, id));
+        let open = deployment
+            .rollout
+            .into_iter()
+            .chain(deployment.next)
+            .map(|id| (AttentionKind::NeedsDecision, id));
         for (kind, id) in ended.into_iter().chain(open) {
-            if let Some((rollout, shown)) = listed(id)?.filter(|(_, shown)| shown.ended || shown.needs_person) {
+            if let Some((rollout, shown)) =
+                listed(id)?.filter(|(_, shown)| shown.ended || shown.needs_person)
+            {
                 attention.push(AttentionView::rollout(kind, &rollout, shown.waits_for));
             }
         }

@@ -22,26 +22,46 @@ const ROUNDS_MAX: usize = 20;
     params(("id" = String, Path)),
     responses((status = OK, body = AnalysisView)),
 )]
-pub async fn get(State(app): State<App>, At(id): At<RolloutId>) -> Result<Json<AnalysisView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(id): At<RolloutId>,
+) -> Result<Json<AnalysisView>, Problem> {
     let rollout = rollouts::live_or_archived(&app, id).await?;
     let mut rounds = Vec::new();
-    if let Some(now) = rollouts::measured(&app, &rollout).await?.filter(|_| rollout.pending.contains(&Gate::Analysis)) {
-        let key = SeriesKey { rollout: id, service: now.service.clone(), region: now.region.clone() };
-        rounds.push(RoundView::new(&rollout, (rollout.wave, rollout.step), None, &app.sessions.bake_series(key).await, &now));
+    if let Some(now) = rollouts::measured(&app, &rollout)
+        .await?
+        .filter(|_| rollout.pending.contains(&Gate::Analysis))
+    {
+        let key =
+            SeriesKey { rollout: id, service: now.service.clone(), region: now.region.clone() };
+        rounds.push(RoundView::new(
+            &rollout,
+            (rollout.wave, rollout.step),
+            None,
+            &app.sessions.bake_series(key).await,
+            &now,
+        ));
     }
     for record in rollout.verdicts.iter().rev() {
         if let Evidence::Traffic(last) = &record.evidence
             && rounds.len() < ROUNDS_MAX
         {
             let earlier = stored(&app, last.series).await.unwrap_or_default();
-            rounds.push(RoundView::new(&rollout, (record.wave, record.step), Some(record.verdict), &earlier, last));
+            rounds.push(RoundView::new(
+                &rollout,
+                (record.wave, record.step),
+                Some(record.verdict),
+                &earlier,
+                last,
+            ));
         }
     }
     rounds.reverse();
     Ok(Json(AnalysisView { rounds }))
 }
 
-/// None where the series is missing: it is stored just after its verdict, and deleted when its rollout is archived.
+/// None where the series is missing: it is stored just after its verdict, and deleted when its
+/// rollout is archived.
 async fn stored(app: &App, series: Option<Digest>) -> Option<Vec<SeriesPoint>> {
     let (digest, content) = (series?, &app.content);
     let size = content.stat(digest).await.ok()??.size;

@@ -1,5 +1,6 @@
-//! `POST /v1/pipelines/{name}/artifacts`: imports an artifact built elsewhere, with its pipeline file. The archive is stored and
-//! hashed as it arrives, then read back once to validate its contents; it is never in memory as a whole.
+//! `POST /v1/pipelines/{name}/artifacts`: imports an artifact built elsewhere, with its pipeline
+//! file. The archive is stored and hashed as it arrives, then read back once to validate its
+//! contents; it is never in memory as a whole.
 
 use std::{
     io,
@@ -53,7 +54,8 @@ pub struct ImportQuery {
     /// Commit that the artifact was built from.
     #[param(value_type = String)]
     commit: CommitId,
-    /// Full name of the commit's ref, such as `refs/heads/main`. A branch named in `auto` is deployed.
+    /// Full name of the commit's ref, such as `refs/heads/main`. A branch named in `auto` is
+    /// deployed.
     #[serde(rename = "ref", default = "head")]
     git_ref: String,
     /// Size of the pipeline file at the start of the body; the archive follows.
@@ -64,8 +66,8 @@ fn head() -> String {
     "HEAD".to_owned()
 }
 
-/// Imports an artifact built elsewhere and makes a release of it. The body is the pipeline file followed by the archive: a tar
-/// compressed with Zstandard, as `swell artifact push` packs it.
+/// Imports an artifact built elsewhere and makes a release of it. The body is the pipeline file
+/// followed by the archive: a tar compressed with Zstandard, as `swell artifact push` packs it.
 #[utoipa::path(
     post, path = "/v1/pipelines/{name}/artifacts", operation_id = "importArtifact", tag = "artifacts",
     params(("name" = String, Path), ImportQuery),
@@ -82,7 +84,10 @@ pub async fn create(
 ) -> Result<Answer<BuildView>, Problem> {
     let name = pipeline.clone();
     // Before receiving gigabytes.
-    app.read(move |view| existing::<Pipeline>(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))).await?;
+    app.read(move |view| {
+        existing::<Pipeline>(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))
+    })
+    .await?;
     let mut chunks = incoming(&app, body);
     let (file, file_digest, rest) = pipeline_file(&mut chunks, query.file_bytes).await?;
     let archive = stream::iter([Ok(rest)]).chain(chunks);
@@ -109,7 +114,8 @@ pub async fn create(
     };
     let manifest = Manifest::new(packed, origin);
     let manifest_digest = app.content.put(stream_of(manifest.to_bytes()), None).await?.digest;
-    let known: Option<Artifact> = app.read_here(|view| Ok(view.get(&key(stored.digest.hex().as_str()))?))?;
+    let known: Option<Artifact> =
+        app.read_here(|view| Ok(view.get(&key(stored.digest.hex().as_str()))?))?;
     let lost_manifest = match known {
         Some(known) if is_lost(&*app.content, known.manifest).await? => Some(known.manifest),
         _ => None,
@@ -123,7 +129,13 @@ pub async fn create(
         provenance: None,
     };
     let guards = guards.and(file_digest).and(stored.digest);
-    let outcome = app.propose(caller, guards, BuildAction::ImportArtifact { pipeline, commit, git_ref, artifact, file }).await?;
+    let outcome = app
+        .propose(
+            caller,
+            guards,
+            BuildAction::ImportArtifact { pipeline, commit, git_ref, artifact, file },
+        )
+        .await?;
     let id = build_id(&outcome)?;
     let answer = super::builds::shown(&app, id).await?;
     Ok(answer.after(&outcome).created(format!("/v1/builds/{id}")))
@@ -133,50 +145,65 @@ type Chunks = futures::stream::BoxStream<'static, io::Result<Bytes>>;
 
 /// The body, with a time-out for each chunk.
 pub(super) fn incoming(app: &App, body: Body) -> Chunks {
-    let chunks = tokio_stream::StreamExt::timeout(body.into_data_stream(), app.options.idle_timeout);
+    let chunks =
+        tokio_stream::StreamExt::timeout(body.into_data_stream(), app.options.idle_timeout);
     let ended = |_| io::Error::new(io::ErrorKind::TimedOut, "the body stalled");
     chunks.map(move |chunk| chunk.map_err(ended)?.map_err(io::Error::other)).boxed()
 }
 
 /// The pipeline file at the start of the body with its digest, and the first bytes of the archive.
-async fn pipeline_file(chunks: &mut Chunks, bytes: usize) -> Result<(Box<PipelineFile>, Digest, Bytes), Problem> {
+async fn pipeline_file(
+    chunks: &mut Chunks,
+    bytes: usize,
+) -> Result<(Box<PipelineFile>, Digest, Bytes), Problem> {
     if bytes == 0 || bytes > FILE_BYTES_MAX {
         let hint = format!("a pipeline file has 1 to {FILE_BYTES_MAX} bytes");
         return Err(Problem::invalid(format!("`file_bytes` is {bytes}"), hint));
     }
     let mut head = Vec::with_capacity(bytes);
-    let broken = || Problem::unprocessable("the body ended within the pipeline file", "send it again");
+    let broken =
+        || Problem::unprocessable("the body ended within the pipeline file", "send it again");
     while head.len() < bytes {
         head.extend_from_slice(&chunks.try_next().await.map_err(|_| broken())?.ok_or_else(broken)?);
     }
     let rest = Bytes::from(head.split_off(bytes));
     let digest = Digest::of(&head);
-    let text =
-        String::from_utf8(head).map_err(|_| Problem::unprocessable("the pipeline file is not UTF-8", "send UTF-8 text"))?;
+    let text = String::from_utf8(head)
+        .map_err(|_| Problem::unprocessable("the pipeline file is not UTF-8", "send UTF-8 text"))?;
     let file = super::releases::parse_file(&text)?;
     Ok((Box::new(file), digest, rest))
 }
 
 /// Stores the archive, and hashes its pieces as they arrive.
-async fn store(app: &App, archive: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Result<(Stored, Content), Problem> {
+async fn store(
+    app: &App,
+    archive: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+) -> Result<(Stored, Content), Problem> {
     let hasher = Arc::new(Mutex::new(ContentHasher::new(app.options.artifact_bytes_max)));
     let passing = Arc::clone(&hasher);
     let hashed = archive.and_then(move |chunk| {
         let counted = passing.lock().unwrap_or_else(PoisonError::into_inner).update(&chunk);
-        std::future::ready(counted.map(|()| chunk).map_err(|too_large| io::Error::new(io::ErrorKind::FileTooLarge, too_large)))
+        std::future::ready(
+            counted
+                .map(|()| chunk)
+                .map_err(|too_large| io::Error::new(io::ErrorKind::FileTooLarge, too_large)),
+        )
     });
     let stored = app.content.put(hashed.boxed(), None).await?;
-    let hasher = Arc::into_inner(hasher).ok_or_else(|| Problem::internal("the content store holds on to a stream"))?;
+    let hasher = Arc::into_inner(hasher)
+        .ok_or_else(|| Problem::internal("the content store holds on to a stream"))?;
     let content = hasher.into_inner().unwrap_or_else(PoisonError::into_inner).finish();
     Ok((stored, content))
 }
 
-/// The digest and size of the tar inside. An archive that targets would refuse to unpack is refused here.
+/// The digest and size of the tar inside. An archive that targets would refuse to unpack is refused
+/// here.
 async fn unpacked(store: &dyn ContentStore, stored: Stored) -> Result<(Digest, u64), Problem> {
     let content = store.get_range(stored.digest, 0..stored.size).await?;
     let limits = Limits::of_upload(stored.size);
     let reading = read_blocking(content, move |archive| unpack::inspect(archive, &limits));
-    let inspected = reading.await.map_err(Problem::internal)?.map_err(|error| not_unpacked(&error))?;
+    let inspected =
+        reading.await.map_err(Problem::internal)?.map_err(|error| not_unpacked(&error))?;
     Ok((inspected.digest, inspected.size))
 }
 

@@ -73,22 +73,30 @@ pub struct Reader {
     params(ArtifactFilter),
     responses((status = OK, body = Page<ArtifactView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<ArtifactFilter>) -> Result<Json<Page<ArtifactView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<ArtifactFilter>,
+) -> Result<Json<Page<ArtifactView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<Digest> = page::cursor(&query.cursor)?;
     let (pipeline, digits) = (query.pipeline, query.prefix.unwrap_or_default());
-    if digits.len() >= DIGITS || !digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
+    if digits.len() >= DIGITS
+        || !digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+    {
         let hint = "write the first digits of a digest, in lower case and without `sha256:`";
         return Err(Problem::invalid(format!("`prefix` is `{digits}`"), hint));
     }
     app.read(move |view| {
         // What has the prefix follows where it would stand itself.
-        let from = after.map(|digest| digest.hex()).or((!digits.is_empty()).then(|| digits.clone()));
+        let from =
+            after.map(|digest| digest.hex()).or((!digits.is_empty()).then(|| digits.clone()));
         let (mut artifacts, mut last) = match pipeline {
             Some(pipeline) => {
                 let prefix = key(pipeline.as_str());
                 let scan = page::scan(prefix.clone(), from.map(|from| prefix.then(from.as_str())));
-                let listed = |listed: &ArtifactByPipeline| view.get::<Artifact>(&key(listed.digest.hex().as_str()));
+                let listed = |listed: &ArtifactByPipeline| {
+                    view.get::<Artifact>(&key(listed.digest.hex().as_str()))
+                };
                 let (artifacts, last) = page::collect_indexed(view, scan, limit, listed)?;
                 (artifacts, last.map(|listed: ArtifactByPipeline| listed.digest))
             }
@@ -98,7 +106,9 @@ pub async fn list(State(app): State<App>, Params(query): Params<ArtifactFilter>)
                 (artifacts, last.map(|artifact: Artifact| artifact.digest))
             }
         };
-        if let Some(end) = artifacts.iter().position(|artifact| !artifact.digest.hex().starts_with(&digits)) {
+        if let Some(end) =
+            artifacts.iter().position(|artifact| !artifact.digest.hex().starts_with(&digits))
+        {
             artifacts.truncate(end);
             last = None;
         }
@@ -114,15 +124,20 @@ pub async fn list(State(app): State<App>, Params(query): Params<ArtifactFilter>)
     params(("digest" = String, Path)),
     responses((status = OK, body = ArtifactView)),
 )]
-pub async fn get(State(app): State<App>, At(digest): At<Digest>) -> Result<Answer<ArtifactView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(digest): At<Digest>,
+) -> Result<Answer<ArtifactView>, Problem> {
     app.read(move |view| {
-        let artifact: Artifact = existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))?;
+        let artifact: Artifact =
+            existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))?;
         Ok(Answer::read(view, artifact.into(), None))
     })
     .await
 }
 
-/// Downloads an artifact, whole or by range. A request with `Priority: u=7` gives way to all others, and may be answered with 503.
+/// Downloads an artifact, whole or by range. A request with `Priority: u=7` gives way to all
+/// others, and may be answered with 503.
 #[utoipa::path(
     get, path = "/v1/artifacts/{digest}/content", operation_id = "getArtifactContent", tag = "artifacts",
     params(("digest" = String, Path), Reader),
@@ -142,16 +157,25 @@ pub async fn content(
     // Only agents count, so that a person's slow download does not hold up early fetches.
     let lane = (caller.0.role == Role::Agent).then(|| app.artifact_lanes.enter(is_early(&headers)));
     if let Some(None) = lane {
-        let busy = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", "more urgent downloads come first", "retry in a moment");
+        let busy = Problem::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "busy",
+            "more urgent downloads come first",
+            "retry in a moment",
+        );
         return Err(busy.retryable());
     }
     let artifact = known(&app, caller, reader, digest).await?;
     let expected = Stored { digest: artifact.digest, size: artifact.size.0 };
     let answer = serve_sized(&*app.content, expected, &headers, &method).await;
     // The closure holds the lane for as long as the body lives.
-    let answer = answer.map(|body| Body::new(body.map_frame(move |frame| (frame, &lane).0))).into_response();
+    let answer =
+        answer.map(|body| Body::new(body.map_frame(move |frame| (frame, &lane).0))).into_response();
     if answer.status().is_success() && method == Method::GET {
-        let length = answer.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let length = answer
+            .headers()
+            .get(CONTENT_LENGTH)
+            .and_then(|length| length.to_str().ok()?.parse().ok());
         app.meters.artifact_served(length.unwrap_or_default());
     }
     Ok(answer)
@@ -175,20 +199,33 @@ pub async fn manifest(
     Ok(serve(&app, artifact.manifest, &method, &headers).await)
 }
 
-/// The artifact with this digest, if the caller may download it. Other objects of the content store have endpoints and roles of their own.
-async fn known(app: &App, Caller(caller): Caller, reader: Reader, digest: Digest) -> Result<Artifact, Problem> {
+/// The artifact with this digest, if the caller may download it. Other objects of the content store
+/// have endpoints and roles of their own.
+async fn known(
+    app: &App,
+    Caller(caller): Caller,
+    reader: Reader,
+    digest: Digest,
+) -> Result<Artifact, Problem> {
     let grant = token_of(app, &caller)?.grant;
     app.read(move |view| {
         let artifact = existing(view, &key(digest.hex().as_str()), || Subject::Artifact(digest))?;
         let (is_allowed, target) = match (&reader.target, reader.peer_key) {
-            (Some(name), Some(key)) => (may_download_for(view, &grant, (name, key), &artifact)?, name.as_str()),
+            (Some(name), Some(key)) => {
+                (may_download_for(view, &grant, (name, key), &artifact)?, name.as_str())
+            }
             _ => (may_download(view, &grant, &artifact)?, caller.name.as_str()),
         };
         if is_allowed {
             return Ok(artifact);
         }
         let detail = format!("the artifact is not deployed to an environment of target {target}");
-        Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "deploy its pipeline there first"))
+        Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            "forbidden",
+            detail,
+            "deploy its pipeline there first",
+        ))
     })
     .await
 }

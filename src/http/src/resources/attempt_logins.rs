@@ -1,4 +1,5 @@
-//! `/v1/attempts/{build}/{attempt}/logins`: the deploy keys and tokens with which a runner checks out. Knows nothing of git.
+//! `/v1/attempts/{build}/{attempt}/logins`: the deploy keys and tokens with which a runner checks
+//! out. Knows nothing of git.
 
 use axum::extract::State;
 use futures::future::try_join_all;
@@ -16,17 +17,25 @@ use swell_model::{
 };
 
 /// Returns [`OpenLogins`] in MessagePack.
-pub async fn open(State(app): State<App>, caller: Caller, At(attempt): At<AttemptKey>) -> Result<Vec<u8>, Problem> {
+pub async fn open(
+    State(app): State<App>,
+    caller: Caller,
+    At(attempt): At<AttemptKey>,
+) -> Result<Vec<u8>, Problem> {
     let runner = runner_of(&caller.0)?;
     let read = app.read_latest(move |view| {
         let build = assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;
-        let pipeline = view.get::<Pipeline>(&key(build.pipeline.as_str()))?.ok_or_else(|| stale(attempt))?;
+        let pipeline =
+            view.get::<Pipeline>(&key(build.pipeline.as_str()))?.ok_or_else(|| stale(attempt))?;
         let logins = logins_of(&build, &pipeline);
         Ok((build.pipeline, logins))
     });
     let (pipeline, logins) = read.await?;
     // At once: while Vault does not answer, each takes seconds.
-    let values = try_join_all(logins.iter().map(|login| app.secrets.open(&login.secret, login.purpose(&pipeline)))).await?;
+    let values = try_join_all(
+        logins.iter().map(|login| app.secrets.open(&login.secret, login.purpose(&pipeline))),
+    )
+    .await?;
     let opened: OpenLogins = logins.into_iter().zip(values).collect();
     rmp_serde::to_vec_named(&opened).map_err(Problem::internal)
 }

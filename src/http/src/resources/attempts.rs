@@ -1,5 +1,5 @@
-//! `/v1/attempts/{build}/{attempt}/…`: reports and uploads of runners. A runner is who its token says, and is listened to only about
-//! the live attempts that are assigned to it.
+//! `/v1/attempts/{build}/{attempt}/…`: reports and uploads of runners. A runner is who its token
+//! says, and is listened to only about the live attempts that are assigned to it.
 
 use std::{collections::BTreeSet, io};
 
@@ -40,7 +40,8 @@ use swell_model::{
     tables::{ReadTables as _, key},
 };
 
-/// The largest stored log, in bytes: twice the output that a runner keeps, for output that does not compress.
+/// The largest stored log, in bytes: twice the output that a runner keeps, for output that does not
+/// compress.
 const LOG_BYTES_MAX: u64 = 512 << 20;
 
 /// The first bytes of every archive: the magic number of Zstandard.
@@ -49,19 +50,29 @@ const ARCHIVE_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The runner that `principal` is. An administrator is none, whatever the name.
 pub fn runner_of(principal: &Principal) -> Result<RunnerName, Problem> {
     principal.name.parse().ok().filter(|_| principal.role == Role::Runner).ok_or_else(|| {
-        Problem::new(StatusCode::FORBIDDEN, "forbidden", format!("{principal} is not a runner"), "use the token of a runner")
+        Problem::new(
+            StatusCode::FORBIDDEN,
+            "forbidden",
+            format!("{principal} is not a runner"),
+            "use the token of a runner",
+        )
     })
 }
 
 /// Refuses a runner that has no attempt which builds from `repository`.
-pub async fn check_fetch(app: &App, principal: &Principal, repository: RepositoryName) -> Result<(), Problem> {
+pub async fn check_fetch(
+    app: &App,
+    principal: &Principal,
+    repository: RepositoryName,
+) -> Result<(), Problem> {
     let runner = runner_of(principal)?;
     // The runner may have its assignment from a server that is ahead of this one.
     app.read_latest(move |view| {
         if may_fetch(view, &runner, &repository)? {
             return Ok(());
         }
-        let detail = format!("runner {runner} has no attempt that builds from repository {repository}");
+        let detail =
+            format!("runner {runner} has no attempt that builds from repository {repository}");
         Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "use the token of a person"))
     })
     .await
@@ -76,7 +87,11 @@ pub async fn report(
 ) -> Result<StatusCode, Problem> {
     let runner = runner_of(&caller.0)?;
     // The latest state, since a runner deletes an attempt that it hears is not live.
-    let build = app.read_latest(move |view| assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))).await?;
+    let build = app
+        .read_latest(move |view| {
+            assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))
+        })
+        .await?;
     let mut report = receive_report(&app, body).await?;
     // The artifact of a fork is not stored, and the rules record nothing of it.
     if let AttemptReport::Succeeded { artifact, file, .. } = &mut report
@@ -86,27 +101,47 @@ pub async fn report(
         artifact.provenance = super::provenance::store(&app, &build, &manifest, file).await?;
         artifact.lost_manifest = lost_manifest(&app, artifact.digest).await?;
     }
-    let action = tokio::task::spawn_blocking(move || report.into_action(attempt)).await.map_err(Problem::internal)??;
+    let action = tokio::task::spawn_blocking(move || report.into_action(attempt))
+        .await
+        .map_err(Problem::internal)??;
     // A repeated report changes nothing, or finds the attempt ended.
-    app.propose(caller, Guards { idempotency_key: None, fingerprint: None, if_revision: None }, action).await?;
+    app.propose(
+        caller,
+        Guards { idempotency_key: None, fingerprint: None, if_revision: None },
+        action,
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn receive_report(app: &App, body: Body) -> Result<AttemptReport, Problem> {
-    let Ok(Ok(bytes)) = timeout(app.options.request_timeout, to_bytes(body, REPORT_BYTES_MAX)).await else {
+    let Ok(Ok(bytes)) =
+        timeout(app.options.request_timeout, to_bytes(body, REPORT_BYTES_MAX)).await
+    else {
         return Err(Problem::invalid(
             format!("the report was cut off, or exceeds {REPORT_BYTES_MAX} bytes"),
             "send a whole report",
         ));
     };
     let hint = "upgrade the older of runner and server";
-    rmp_serde::from_slice(&bytes).map_err(|error| Problem::invalid(format!("failed to parse the report: {error}"), hint))
+    rmp_serde::from_slice(&bytes)
+        .map_err(|error| Problem::invalid(format!("failed to parse the report: {error}"), hint))
 }
 
-/// Checks that the artifact is stored, with a manifest that describes it as one of `build`. Leases both until state names them.
-async fn check_artifact(app: &App, build: &Build, artifact: &StoredArtifact) -> Result<Manifest, Problem> {
+/// Checks that the artifact is stored, with a manifest that describes it as one of `build`. Leases
+/// both until state names them.
+async fn check_artifact(
+    app: &App,
+    build: &Build,
+    artifact: &StoredArtifact,
+) -> Result<Manifest, Problem> {
     let wrong = |detail: String| {
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "wrong_artifact", detail, "upload the artifact and its manifest first")
+        Problem::new(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "wrong_artifact",
+            detail,
+            "upload the artifact and its manifest first",
+        )
     };
     for digest in [artifact.digest, artifact.manifest] {
         if !app.content.lease(digest).await? {
@@ -115,25 +150,38 @@ async fn check_artifact(app: &App, build: &Build, artifact: &StoredArtifact) -> 
     }
     let manifest = read_small(&*app.content, artifact.manifest, MANIFEST_BYTES_MAX as u64).await?;
     // Without the parser's message, which would quote an object that the runner may not read.
-    let manifest = Manifest::from_bytes(&manifest).map_err(|_| wrong(format!("{} is not a manifest", artifact.manifest)))?;
-    let has_size = app.content.stat(artifact.digest).await?.is_some_and(|stored| stored.size == artifact.size.0);
-    let is_described =
-        (manifest.digest, manifest.size, manifest.unpacked_size) == (artifact.digest, artifact.size.0, artifact.unpacked_size.0);
+    let manifest = Manifest::from_bytes(&manifest)
+        .map_err(|_| wrong(format!("{} is not a manifest", artifact.manifest)))?;
+    let has_size = app
+        .content
+        .stat(artifact.digest)
+        .await?
+        .is_some_and(|stored| stored.size == artifact.size.0);
+    let is_described = (manifest.digest, manifest.size, manifest.unpacked_size)
+        == (artifact.digest, artifact.size.0, artifact.unpacked_size.0);
     let is_of_build = manifest.build == Some(build.id) && manifest.commit == build.commit.as_str();
     if !(has_size && is_described && is_of_build) {
-        return Err(wrong(format!("manifest {} does not describe {} of {}", artifact.manifest, artifact.digest, build.id)));
+        return Err(wrong(format!(
+            "manifest {} does not describe {} of {}",
+            artifact.manifest, artifact.digest, build.id
+        )));
     }
     // Retention deletes an artifact's bytes, which must not be those of a repository's bundle.
-    let head = app.content.get_range(artifact.digest, 0..artifact.size.0.min(ARCHIVE_MAGIC.len() as u64)).await?;
+    let head = app
+        .content
+        .get_range(artifact.digest, 0..artifact.size.0.min(ARCHIVE_MAGIC.len() as u64))
+        .await?;
     if head.try_collect::<Vec<_>>().await.map_err(Problem::internal)?.concat() != ARCHIVE_MAGIC {
         return Err(wrong(format!("{} is not an archive", artifact.digest)));
     }
     Ok(manifest)
 }
 
-/// The manifest that state has for an artifact that was built before, if the content store has lost it.
+/// The manifest that state has for an artifact that was built before, if the content store has lost
+/// it.
 async fn lost_manifest(app: &App, artifact: Digest) -> Result<Option<Digest>, Problem> {
-    let known: Option<Artifact> = app.read_here(|view| Ok(view.get(&key(artifact.hex().as_str()))?))?;
+    let known: Option<Artifact> =
+        app.read_here(|view| Ok(view.get(&key(artifact.hex().as_str()))?))?;
     let Some(Artifact { manifest, .. }) = known else { return Ok(None) };
     Ok(is_lost(&*app.content, manifest).await?.then_some(manifest))
 }
@@ -178,24 +226,43 @@ pub async fn upload(
         Err(StoreError::Incoming(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
             Err(StoreError::TooLarge(bytes_max).into())
         }
-        // The runner's file is not what it was: sending it again does not help. The beginning of a resumed upload may be at fault instead.
-        Err(error @ StoreError::Mismatch { .. }) => Err(Problem::from(error).retryable_if(offset > 0)),
+        // The runner's file is not what it was: sending it again does not help. The beginning of a
+        // resumed upload may be at fault instead.
+        Err(error @ StoreError::Mismatch { .. }) => {
+            Err(Problem::from(error).retryable_if(offset > 0))
+        }
         Err(error) => Err(error.into()),
     }
 }
 
-async fn admit(app: &App, runner: RunnerName, attempt: AttemptKey, digest: Digest) -> Result<UploadId, Problem> {
+async fn admit(
+    app: &App,
+    runner: RunnerName,
+    attempt: AttemptKey,
+    digest: Digest,
+) -> Result<UploadId, Problem> {
     let name = runner.clone();
-    let live: BTreeSet<_> =
-        app.read_latest(move |view| Ok(assignments(view, &name)?.iter().map(Assignment::key).collect())).await?;
+    let live: BTreeSet<_> = app
+        .read_latest(move |view| {
+            Ok(assignments(view, &name)?.iter().map(Assignment::key).collect())
+        })
+        .await?;
     if !live.contains(&attempt) {
         return Err(stale(attempt));
     }
     if !app.attempt_uploads.admit(runner, &live, attempt, digest) {
-        let detail = format!("attempt {} of {} has uploaded {OBJECTS_MAX} objects", attempt.1, attempt.0);
-        return Err(Problem::new(StatusCode::CONFLICT, "too_many_uploads", detail, "run the build again"));
+        let detail =
+            format!("attempt {} of {} has uploaded {OBJECTS_MAX} objects", attempt.1, attempt.0);
+        return Err(Problem::new(
+            StatusCode::CONFLICT,
+            "too_many_uploads",
+            detail,
+            "run the build again",
+        ));
     }
-    format!("{}-{}-{}", attempt.0, attempt.1, digest.hex()).parse::<UploadId>().map_err(Problem::internal)
+    format!("{}-{}-{}", attempt.0, attempt.1, digest.hex())
+        .parse::<UploadId>()
+        .map_err(Problem::internal)
 }
 
 /// The body as a stream that fails beyond `bytes_max`. The content store ends one that stalls.

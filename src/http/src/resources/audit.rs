@@ -4,7 +4,9 @@ use axum::{Json, extract::State};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use crate::{app::App, input::Params, problem::Problem, reads::archive, streams::event_reads::read_events};
+use crate::{
+    app::App, input::Params, problem::Problem, reads::archive, streams::event_reads::read_events,
+};
 use swell_api::cluster::ChainView;
 use swell_artifacts::segments::events::Wanted;
 use swell_model::event::{EventSeq, follow_chain};
@@ -30,10 +32,18 @@ pub struct ChainQuery {
     get, path = "/v1/audit/chain", operation_id = "verifyAuditChain", tag = "events",
     params(ChainQuery), responses((status = OK, body = ChainView)),
 )]
-pub async fn verify(State(app): State<App>, Params(query): Params<ChainQuery>) -> Result<Json<ChainView>, Problem> {
-    let (after, up_to) = (seq("after", query.after)?.unwrap_or_default(), seq("up_to", query.up_to)?);
+pub async fn verify(
+    State(app): State<App>,
+    Params(query): Params<ChainQuery>,
+) -> Result<Json<ChainView>, Problem> {
+    let (after, up_to) =
+        (seq("after", query.after)?.unwrap_or_default(), seq("up_to", query.up_to)?);
     let is_archived = after < app.read_here(|view| Ok(archive::sealed_up_to(view)?))?;
-    let archived = if is_archived { Some(archive::events(&app, after, Wanted::All, EVENTS_MAX).await?.events) } else { None };
+    let archived = if is_archived {
+        Some(archive::events(&app, after, Wanted::All, EVENTS_MAX).await?.events)
+    } else {
+        None
+    };
     let store = app.node.events();
     app.read(move |_| {
         let mut events = archived.map_or_else(|| read_events(&store, after, EVENTS_MAX), Ok)?;
@@ -53,5 +63,7 @@ pub async fn verify(State(app): State<App>, Params(query): Params<ChainQuery>) -
 
 fn seq(name: &str, text: Option<String>) -> Result<Option<EventSeq>, Problem> {
     let parsed = text.map(|text| text.parse()).transpose();
-    parsed.map_err(|_| Problem::invalid(format!("`{name}` is not the number of an event"), "write it as `120.3`"))
+    parsed.map_err(|_| {
+        Problem::invalid(format!("`{name}` is not the number of an event"), "write it as `120.3`")
+    })
 }

@@ -16,7 +16,8 @@ use swell_api::cluster::AuthorityView;
 use swell_model::identity::{Authority, IdentityAction};
 use swell_security::ServerIdentity;
 
-/// How often a request looks whether servers have a new CA. The request's time-out bounds the wait for this one.
+/// How often a request looks whether servers have a new CA. The request's time-out bounds the wait
+/// for this one.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a rotation waits for the other servers to confirm it.
@@ -37,7 +38,8 @@ pub async fn get(State(app): State<App>) -> Result<Json<AuthorityView>, Problem>
     }))
 }
 
-/// Replaces the certificate authority. Servers follow at once, other machines with their next daily renewal.
+/// Replaces the certificate authority. Servers follow at once, other machines with their next daily
+/// renewal.
 #[utoipa::path(
     post, path = "/v1/cluster/ca/rotate", operation_id = "rotateAuthority", tag = "cluster",
     request_body = Why, responses((status = OK, body = AuthorityView)),
@@ -51,36 +53,47 @@ pub async fn rotate(
     app.node.linearizable_view().await?;
     let (server, present) = signer(&app).await?;
     let authority = Box::new(server.next_authority(&present).map_err(Problem::internal)?);
-    let outcome = app.propose(caller, guards, IdentityAction::SetAuthority { authority, why }).await?;
+    let outcome =
+        app.propose(caller, guards, IdentityAction::SetAuthority { authority, why }).await?;
     let unconfirmed_servers = Some(servers_behind(&app, outcome.index).await?);
     Ok(Json(AuthorityView { unconfirmed_servers, ..get(State(app)).await?.0 }))
 }
 
-/// The names of the servers that do not say within [`CONFIRMED_WITHIN`] that they have applied the log up to `index`, by id.
+/// The names of the servers that do not say within [`CONFIRMED_WITHIN`] that they have applied the
+/// log up to `index`, by id.
 async fn servers_behind(app: &App, index: u64) -> Result<BTreeMap<u64, String>, Problem> {
     let deadline = Instant::now() + CONFIRMED_WITHIN;
     loop {
-        // Before the survey: a silent server makes it last, and the answers of the others are old by then.
+        // Before the survey: a silent server makes it last, and the answers of the others are old
+        // by then.
         let is_last = Instant::now() >= deadline;
         let survey = app.node.survey().await?;
         let behind = survey.behind(index);
         if behind.is_empty() || is_last {
-            let members = survey.servers.members.into_iter().filter(|(server, _)| behind.contains(server));
-            return Ok(members.map(|(server, member)| (server, member.info.name.to_string())).collect());
+            let members =
+                survey.servers.members.into_iter().filter(|(server, _)| behind.contains(server));
+            return Ok(members
+                .map(|(server, member)| (server, member.info.name.to_string()))
+                .collect());
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// This server and the CA, once the server's own certificate is of that CA: a client that is told to trust it must not refuse the server.
+/// This server and the CA, once the server's own certificate is of that CA: a client that is told
+/// to trust it must not refuse the server.
 pub(super) async fn signer(app: &App) -> Result<(&ServerIdentity, Authority), Problem> {
     loop {
         let authority = app.read_here(|view| Ok(Authority::read(view)?))?;
         let Some((server, authority)) = app.options.identity.as_ref().zip(authority) else {
             let hint = "retry once it has caught up, or use another server";
-            return Err(
-                Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_ca", "this server does not have the CA yet", hint).retryable()
-            );
+            return Err(Problem::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "no_ca",
+                "this server does not have the CA yet",
+                hint,
+            )
+            .retryable());
         };
         if server.identity.authority() == authority.hash {
             return Ok((server, authority));

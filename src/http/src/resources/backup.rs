@@ -32,7 +32,8 @@ pub async fn status(State(app): State<App>) -> Result<Json<BackupStatusView>, Pr
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewBackup {
-    /// Public keys of age that begin with `age1pq1`, 1 to 16. The secret key of each opens the backup.
+    /// Public keys of age that begin with `age1pq1`, 1 to 16. The secret key of each opens the
+    /// backup.
     recipients: Vec<String>,
 }
 
@@ -41,10 +42,15 @@ pub struct NewBackup {
     post, path = "/v1/backup", operation_id = "createBackup", tag = "cluster",
     request_body = NewBackup, responses((status = OK, content_type = "application/octet-stream")),
 )]
-pub async fn create(State(app): State<App>, Caller(by): Caller, Body(request): Body<NewBackup>) -> Result<Response, Problem> {
+pub async fn create(
+    State(app): State<App>,
+    Caller(by): Caller,
+    Body(request): Body<NewBackup>,
+) -> Result<Response, Problem> {
     let recipients = Recipients::parse(&request.recipients).map_err(problem)?;
     let stream = backups(&app)?.stream(recipients, by).await.map_err(problem)?;
-    Ok(([(CONTENT_TYPE, "application/octet-stream")], axum::body::Body::from_stream(stream)).into_response())
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], axum::body::Body::from_stream(stream))
+        .into_response())
 }
 
 /// Key that encrypts the secrets in the cluster's state.
@@ -59,21 +65,32 @@ pub struct SealKeyView {
     post, path = "/v1/cluster/seal-key", operation_id = "exportSealKey", tag = "cluster",
     responses((status = OK, body = SealKeyView)),
 )]
-pub async fn export_seal_key(State(app): State<App>, Caller(by): Caller) -> Result<Json<SealKeyView>, Problem> {
+pub async fn export_seal_key(
+    State(app): State<App>,
+    Caller(by): Caller,
+) -> Result<Json<SealKeyView>, Problem> {
     Ok(Json(SealKeyView { seal_key: backups(&app)?.export_seal_key(by).await.map_err(problem)? }))
 }
 
 fn backups(app: &App) -> Result<&Backups, Problem> {
-    app.backups.as_ref().ok_or_else(|| Problem::unprocessable("this server has no seal key", "ask another server"))
+    app.backups
+        .as_ref()
+        .ok_or_else(|| Problem::unprocessable("this server has no seal key", "ask another server"))
 }
 
 fn problem(error: BackupError) -> Problem {
     match error {
         BackupError::Propose(error) => error.into(),
-        BackupError::Recipients(_) => Problem::unprocessable(error.to_string(), "send public keys, never a recovery key"),
-        BackupError::Busy => {
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", error.to_string(), "wait, or ask another server").retryable()
+        BackupError::Recipients(_) => {
+            Problem::unprocessable(error.to_string(), "send public keys, never a recovery key")
         }
+        BackupError::Busy => Problem::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "busy",
+            error.to_string(),
+            "wait, or ask another server",
+        )
+        .retryable(),
         error => Problem::internal(error),
     }
 }

@@ -34,17 +34,28 @@ pub struct BlobView {
     request_body(content = String, content_type = "application/octet-stream"),
     responses((status = CREATED, body = BlobView)),
 )]
-pub async fn create(State(app): State<App>, mut request: Request) -> Result<(StatusCode, Json<BlobView>), Problem> {
+pub async fn create(
+    State(app): State<App>,
+    mut request: Request,
+) -> Result<(StatusCode, Json<BlobView>), Problem> {
     DefaultBodyLimit::max(BLOB_BYTES_MAX).apply(&mut request);
     let bytes: Bytes = request.extract().await.map_err(|_| {
         let detail = format!("the blob exceeds {BLOB_BYTES_MAX} bytes");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail, "send the end of the output")
+        Problem::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "too_large",
+            detail,
+            "send the end of the output",
+        )
     })?;
     if bytes.is_empty() {
         return Err(Problem::invalid("the blob is empty", "send at least one byte"));
     }
     let stored = app.content.put_unsynced(stream_of(bytes)).await?;
-    Ok((StatusCode::CREATED, Json(BlobView { digest: stored.digest.to_string(), size_bytes: stored.size })))
+    Ok((
+        StatusCode::CREATED,
+        Json(BlobView { digest: stored.digest.to_string(), size_bytes: stored.size }),
+    ))
 }
 
 /// Downloads a blob.
@@ -62,12 +73,14 @@ pub async fn get(
     // Read first: a power failure may have damaged what was not synced.
     match read_small(&*app.content, digest, BLOB_BYTES_MAX as u64).await {
         Ok(_) => Ok(serve(&app, digest, &method, &headers).await),
-        Err(StoreError::NotFound(_) | StoreError::TooLarge(_) | StoreError::Mismatch { .. }) => Err(Problem::new(
-            StatusCode::NOT_FOUND,
-            "no_content",
-            format!("there is no blob {digest}"),
-            "artifacts are served under `/v1/artifacts`",
-        )),
+        Err(StoreError::NotFound(_) | StoreError::TooLarge(_) | StoreError::Mismatch { .. }) => {
+            Err(Problem::new(
+                StatusCode::NOT_FOUND,
+                "no_content",
+                format!("there is no blob {digest}"),
+                "artifacts are served under `/v1/artifacts`",
+            ))
+        }
         Err(error) => Err(error.into()),
     }
 }

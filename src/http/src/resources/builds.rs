@@ -21,7 +21,10 @@ use swell_api::build::BuildView;
 use swell_artifacts::segments::records::Order;
 use swell_model::{
     archive::ArchiveKind,
-    build::{Build, BuildByPipeline, BuildState, Cause, OpenBuild, Verification, queue::expected_resources},
+    build::{
+        Build, BuildByPipeline, BuildState, Cause, OpenBuild, Verification,
+        queue::expected_resources,
+    },
     command::{BuildAction, Outcome},
     event::Subject,
     ids::{BuildId, PipelineName},
@@ -50,25 +53,34 @@ pub struct BuildFilter {
     limit: Option<usize>,
 }
 
-/// Lists builds, newest first, without attempts. Goes on into the archive, where ended builds are after the time that their pipeline keeps
-/// its history; a filter that few builds match may give short pages with a cursor.
+/// Lists builds, newest first, without attempts. Goes on into the archive, where ended builds are
+/// after the time that their pipeline keeps its history; a filter that few builds match may give
+/// short pages with a cursor.
 #[utoipa::path(
     get, path = "/v1/builds", operation_id = "listBuilds", tag = "builds",
     params(BuildFilter), responses((status = OK, body = Page<BuildView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<BuildFilter>) -> Result<Json<Page<BuildView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<BuildFilter>,
+) -> Result<Json<Page<BuildView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let before: Option<BuildId> = page::cursor(&query.cursor)?;
     let state = query
         .state
         .as_deref()
-        .map(|name| page::states(name, "builds", &BuildState::ALL, BuildState::name, BuildState::is_end))
+        .map(|name| {
+            page::states(name, "builds", &BuildState::ALL, BuildState::name, BuildState::is_end)
+        })
         .transpose()?;
     let (pipeline, waits) = (query.pipeline, Arc::clone(&app.waits));
     let only_open = state.as_ref().is_some_and(|states| states.iter().all(|state| !state.is_end()));
-    let order = Order::Number { pipeline: pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };
+    let order =
+        Order::Number { pipeline: pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };
     let of_state = state.clone();
-    let mut part = app.read(move |view| live(view, pipeline.as_ref(), of_state.as_deref(), before, limit)).await?;
+    let mut part = app
+        .read(move |view| live(view, pipeline.as_ref(), of_state.as_deref(), before, limit))
+        .await?;
     if !only_open {
         let is_wanted = state.map(|states| move |build: &Build| states.contains(&build.state));
         part = archive::continued(&app, &order, limit, part, is_wanted).await?;
@@ -76,8 +88,15 @@ pub async fn list(State(app): State<App>, Params(query): Params<BuildFilter>) ->
     app.read(move |view| {
         let Part { items: builds, more_below: last } = part;
         let mut of_builds = waits.of_builds(view, &builds)?;
-        let items = builds.iter().map(|build| BuildView::brief(build, of_builds.remove(&build.id))).collect();
-        Ok(Json(Page { items, next: last.map(|last| BuildId(last).to_string()), as_of: view.applied() }))
+        let items = builds
+            .iter()
+            .map(|build| BuildView::brief(build, of_builds.remove(&build.id)))
+            .collect();
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| BuildId(last).to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -98,7 +117,9 @@ fn live(
             let prefix = key(pipeline.as_str());
             let after = before.map(|id| prefix.clone().then(id.0));
             let scan = Scan { prefix, after, backwards: true };
-            let found = |listed: &BuildByPipeline| if is_wanted(listed.state) { of(listed.build) } else { Ok(None) };
+            let found = |listed: &BuildByPipeline| {
+                if is_wanted(listed.state) { of(listed.build) } else { Ok(None) }
+            };
             let (builds, last) = page::collect_indexed(view, scan, limit, found)?;
             (builds, last.map(|listed: BuildByPipeline| listed.build))
         }
@@ -112,7 +133,8 @@ fn live(
                 let (builds, last) = page::collect_indexed(view, scan, limit, found)?;
                 (builds, last.map(|open: OpenBuild| open.build))
             } else {
-                let (builds, last) = page::collect(view, scan, limit, |build: &Build| is_wanted(build.state))?;
+                let (builds, last) =
+                    page::collect(view, scan, limit, |build: &Build| is_wanted(build.state))?;
                 (builds, last.map(|build: Build| build.id))
             }
         }
@@ -126,7 +148,10 @@ fn live(
     params(("id" = String, Path)),
     responses((status = OK, body = BuildView)),
 )]
-pub async fn get(State(app): State<App>, At(id): At<BuildId>) -> Result<Answer<BuildView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(id): At<BuildId>,
+) -> Result<Answer<BuildView>, Problem> {
     shown(&app, id).await
 }
 
@@ -156,7 +181,8 @@ pub fn full(view: &View, waits: &Waits, build: Build) -> Result<BuildView, Probl
     Ok(BuildView::full(build, wait))
 }
 
-/// A build to request. Without `commit`, the commit that `ref` points to is built; without both, the head of the default branch.
+/// A build to request. Without `commit`, the commit that `ref` points to is built; without both,
+/// the head of the default branch.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateBuild {
@@ -174,7 +200,8 @@ pub struct CreateBuild {
     again: bool,
 }
 
-/// Requests a build of a commit. Returns the existing build if the commit has one for that ref, unless `again` is set.
+/// Requests a build of a commit. Returns the existing build if the commit has one for that ref,
+/// unless `again` is set.
 #[utoipa::path(
     post, path = "/v1/builds", operation_id = "createBuild", tag = "builds",
     request_body = CreateBuild,
@@ -193,16 +220,20 @@ pub async fn create(
     let name = pipeline.clone();
     let (resources, registered) = app
         .read_latest(move |view| {
-            let pipeline: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
+            let pipeline: Pipeline =
+                existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
             Ok((expected_resources(view, &pipeline.name)?, pipeline))
         })
         .await?;
     let found = match commit {
-        Some(commit) => FoundCommit { commit, git_ref: git_ref.unwrap_or_else(|| "HEAD".to_owned()) },
+        Some(commit) => {
+            FoundCommit { commit, git_ref: git_ref.unwrap_or_else(|| "HEAD".to_owned()) }
+        }
         None => app.commits.resolve(&registered, git_ref).await?,
     };
     let FoundCommit { commit, git_ref } = found;
-    let action = BuildAction::Request { pipeline, commit, git_ref, cause: Cause::Manual, again, resources };
+    let action =
+        BuildAction::Request { pipeline, commit, git_ref, cause: Cause::Manual, again, resources };
     let outcome = app.propose(caller, guards, action).await?;
     created(&app, &outcome).await
 }
@@ -220,8 +251,8 @@ pub fn build_id(outcome: &Outcome) -> Result<BuildId, Problem> {
     }
 }
 
-/// Builds the commit of a build a second time without caches, on another runner if there is one. The new build makes no release, and fails
-/// unless its artifact has the same digest.
+/// Builds the commit of a build a second time without caches, on another runner if there is one.
+/// The new build makes no release, and fails unless its artifact has the same digest.
 #[utoipa::path(
     post, path = "/v1/builds/{id}/verify", operation_id = "verifyBuild", tag = "builds",
     params(("id" = String, Path)),
@@ -242,13 +273,19 @@ pub async fn verify(
         }
         .into());
     };
-    // An unchanged rebuild took its artifact from an earlier build, perhaps of another runner and another commit.
+    // An unchanged rebuild took its artifact from an earlier build, perhaps of another runner and
+    // another commit.
     let maker = live_or_archived(&app, first.reuse.unchanged_since.unwrap_or(id)).await?;
     let runner = maker.attempts.last().map(|attempt| attempt.runner.clone());
     let cause = Cause::Verify(Box::new(Verification { build: maker.id, artifact, runner }));
     let Build { pipeline, commit, git_ref, resources, .. } = maker;
-    let outcome =
-        app.propose(caller, guards, BuildAction::Request { pipeline, commit, git_ref, cause, again: true, resources }).await?;
+    let outcome = app
+        .propose(
+            caller,
+            guards,
+            BuildAction::Request { pipeline, commit, git_ref, cause, again: true, resources },
+        )
+        .await?;
     Ok(shown(&app, build_id(&outcome)?).await?.after(&outcome))
 }
 

@@ -1,5 +1,6 @@
-//! `/v1/attempts/{build}/{attempt}/caches/…`: the caches of a live attempt. The rules say what it is offered and where it may save; here
-//! its runner is held to the objects of its pipeline's caches.
+//! `/v1/attempts/{build}/{attempt}/caches/…`: the caches of a live attempt. The rules say what it
+//! is offered and where it may save; here its runner is held to the objects of its pipeline's
+//! caches.
 
 use axum::{
     body::{Body, Bytes, to_bytes},
@@ -54,10 +55,17 @@ pub async fn call(
     body: Body,
 ) -> Result<Bytes, Problem> {
     let (runner, attempt) = (runner_of(&caller.0)?, (id, number));
-    let build = app.read_latest(move |view| assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))).await?;
+    let build = app
+        .read_latest(move |view| {
+            assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))
+        })
+        .await?;
     let bytes_max = if call == CacheCall::Put { OBJECT_BYTES_MAX } else { MESSAGE_BYTES_MAX };
     let Ok(Ok(body)) = timeout(app.options.request_timeout, to_bytes(body, bytes_max)).await else {
-        return Err(Problem::invalid(format!("the request was cut off, or exceeds {bytes_max} bytes"), "send a whole request"));
+        return Err(Problem::invalid(
+            format!("the request was cut off, or exceeds {bytes_max} bytes"),
+            "send a whole request",
+        ));
     };
     let offer = *build.reuse.offer.clone().unwrap_or_default();
     let header = header(offer.owner);
@@ -65,7 +73,9 @@ pub async fn call(
         CacheCall::Lookup => encode(&look_up(&app, caller, build, attempt, decode(&body)?).await?),
         CacheCall::Get => {
             let digest = decode(&body)?;
-            size_if_begins_with(&*app.content, digest, &header).await?.ok_or(StoreError::NotFound(digest))?;
+            size_if_begins_with(&*app.content, digest, &header)
+                .await?
+                .ok_or(StoreError::NotFound(digest))?;
             Ok(read_small(&*app.content, digest, OBJECT_BYTES_MAX as u64).await?)
         }
         _ if offer.scope.is_none() => Err(refused("this build saves no caches")),
@@ -74,18 +84,33 @@ pub async fn call(
         }
         CacheCall::Missing => encode(&missing(&app, &header, decode(&body)?).await?),
         CacheCall::Put => put(&app, attempt, &header, body).await.map(|()| Bytes::new()),
-        CacheCall::Save => save(&app, caller, attempt, &header, decode(&body)?).await.map(|()| Bytes::new()),
+        CacheCall::Save => {
+            save(&app, caller, attempt, &header, decode(&body)?).await.map(|()| Bytes::new())
+        }
     }
 }
 
-async fn look_up(app: &App, caller: Caller, build: Build, (id, attempt): AttemptKey, lookup: Lookup) -> Result<Offer, Problem> {
+async fn look_up(
+    app: &App,
+    caller: Caller,
+    build: Build,
+    (id, attempt): AttemptKey,
+    lookup: Lookup,
+) -> Result<Offer, Problem> {
     let mut intact = None;
-    if let Some(found) = app.read_here(|view| Ok(Scopes::of(view, &build)?.unchanged(view, lookup.inputs)?))? {
+    if let Some(found) =
+        app.read_here(|view| Ok(Scopes::of(view, &build)?.unchanged(view, lookup.inputs)?))?
+    {
         // A restored cluster has few of its artifacts.
-        let leased = try_join_all([found.artifact.digest, found.artifact.manifest].map(|digest| app.content.lease(digest))).await;
+        let leased = try_join_all(
+            [found.artifact.digest, found.artifact.manifest]
+                .map(|digest| app.content.lease(digest)),
+        )
+        .await;
         intact = leased.is_ok_and(|leased| !leased.contains(&false)).then_some(found.build);
     }
-    app.propose(caller, UNGUARDED, CacheAction::Offer { build: id, attempt, lookup, intact }).await?;
+    app.propose(caller, UNGUARDED, CacheAction::Offer { build: id, attempt, lookup, intact })
+        .await?;
     let build: Option<Build> = app.read_here(|view| Ok(view.get(&key(id.0))?))?;
     let mut offer = *build.and_then(|build| build.reuse.offer).unwrap_or_default();
     offer.scope.take_if(|_| app.options.cache_bytes_max == 0);
@@ -98,12 +123,20 @@ async fn leased_size(app: &App, header: &[u8], digest: Digest) -> Result<Option<
     Ok(if size.is_some() && app.content.lease(digest).await? { size } else { None })
 }
 
-async fn missing(app: &App, header: &[u8], mut digests: Vec<Digest>) -> Result<Vec<Digest>, Problem> {
+async fn missing(
+    app: &App,
+    header: &[u8],
+    mut digests: Vec<Digest>,
+) -> Result<Vec<Digest>, Problem> {
     if digests.len() > CacheCall::DIGESTS_MAX {
         return Err(refused("too many digests in one call"));
     }
-    // While a server is away, nobody can say that an object is not stored. Storing it again does no harm.
-    let sizes = futures::future::join_all(digests.clone().into_iter().map(|digest| leased_size(app, header, digest))).await;
+    // While a server is away, nobody can say that an object is not stored. Storing it again does no
+    // harm.
+    let sizes = futures::future::join_all(
+        digests.clone().into_iter().map(|digest| leased_size(app, header, digest)),
+    )
+    .await;
     let mut sizes = sizes.into_iter();
     digests.retain(|_| !matches!(sizes.next(), Some(Ok(Some(_)))));
     Ok(digests)
@@ -113,32 +146,54 @@ async fn put(app: &App, attempt: AttemptKey, header: &[u8], object: Bytes) -> Re
     if !object.starts_with(header) {
         return Err(refused("the object is not part of a cache of this pipeline"));
     }
-    if app.cache_uploads.add(attempt, CHARGED_BYTES_MIN.max(object.len() as u64)) > app.options.cache_bytes_max / 2 {
+    if app.cache_uploads.add(attempt, CHARGED_BYTES_MIN.max(object.len() as u64))
+        > app.options.cache_bytes_max / 2
+    {
         return Err(refused("this attempt has uploaded half of the servers' `cache_size`"));
     }
     app.content.put(stream_of(object), None).await?;
     Ok(())
 }
 
-async fn save(app: &App, caller: Caller, (build, attempt): AttemptKey, header: &[u8], cache: NewCache) -> Result<(), Problem> {
+async fn save(
+    app: &App,
+    caller: Caller,
+    (build, attempt): AttemptKey,
+    header: &[u8],
+    cache: NewCache,
+) -> Result<(), Problem> {
     let incomplete = || refused("an object of the cache is not stored");
     let objects = objects_of(&*app.content, cache.index).await?.ok_or_else(incomplete)?;
-    let mut sizes = stream::iter(objects).map(|digest| leased_size(app, header, digest)).buffer_unordered(CHECKED_AT_ONCE);
+    let mut sizes = stream::iter(objects)
+        .map(|digest| leased_size(app, header, digest))
+        .buffer_unordered(CHECKED_AT_ONCE);
     let mut bytes = 0;
     while let Some(size) = sizes.try_next().await? {
         bytes += size.ok_or_else(incomplete)?;
     }
-    let action = CacheAction::Save { build, attempt, cache, bytes, total_bytes_max: app.options.cache_bytes_max };
+    let action = CacheAction::Save {
+        build,
+        attempt,
+        cache,
+        bytes,
+        total_bytes_max: app.options.cache_bytes_max,
+    };
     app.propose(caller, UNGUARDED, action).await.map(drop)
 }
 
 fn refused(detail: &str) -> Problem {
-    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "cache_refused", detail, "go on without saving the cache")
+    Problem::new(
+        StatusCode::UNPROCESSABLE_ENTITY,
+        "cache_refused",
+        detail,
+        "go on without saving the cache",
+    )
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     let hint = "upgrade the older of runner and server";
-    rmp_serde::from_slice(body).map_err(|error| Problem::invalid(format!("failed to parse the request: {error}"), hint))
+    rmp_serde::from_slice(body)
+        .map_err(|error| Problem::invalid(format!("failed to parse the request: {error}"), hint))
 }
 
 fn encode(answer: &impl Serialize) -> Result<Bytes, Problem> {

@@ -1,4 +1,5 @@
-//! `/v1/certificates`: the certificates that the cluster orders for host names, and their delivery to gateways.
+//! `/v1/certificates`: the certificates that the cluster orders for host names, and their delivery
+//! to gateways.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ use crate::{
 use swell_api::certificate::CertificateView;
 use swell_model::{
     certificate::{
-        Authority, CERTIFICATES_MAX, CertificateAction, CertificateOffer, CertificateSettings, HostCertificate, HostName,
+        Authority, CERTIFICATES_MAX, CertificateAction, CertificateOffer, CertificateSettings,
+        HostCertificate, HostName,
     },
     digest::Digest,
     event::Subject,
@@ -60,13 +62,24 @@ pub struct CertificateRequest {
     get, path = "/v1/certificates", operation_id = "listCertificates", tag = "cluster",
     params(Listing), responses((status = OK, body = Page<CertificateView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<CertificateView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<Listing>,
+) -> Result<Json<Page<CertificateView>>, Problem> {
     let limit = page::limit(query.limit)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), query.cursor.as_deref().map(key));
-        let (certificates, last) = page::collect::<_, HostCertificate>(view, scan, limit, |_| true)?;
-        let items = certificates.into_iter().map(|one| CertificateView::of(one, Timestamp(unix_ms()))).collect();
-        Ok(Json(Page { items, next: last.map(|last| last.host.to_string()), as_of: view.applied() }))
+        let (certificates, last) =
+            page::collect::<_, HostCertificate>(view, scan, limit, |_| true)?;
+        let items = certificates
+            .into_iter()
+            .map(|one| CertificateView::of(one, Timestamp(unix_ms())))
+            .collect();
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| last.host.to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -76,11 +89,15 @@ pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Res
     get, path = "/v1/certificates/{host}", operation_id = "getCertificate", tag = "cluster",
     params(("host" = String, Path)), responses((status = OK, body = CertificateView)),
 )]
-pub async fn get(State(app): State<App>, At(host): At<HostName>) -> Result<Json<CertificateView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(host): At<HostName>,
+) -> Result<Json<CertificateView>, Problem> {
     app.read(move |view| shown(view, &host)).await
 }
 
-/// Has the cluster order a certificate, and renew it from then on. For a host that has one, it replaces the settings and orders another.
+/// Has the cluster order a certificate, and renew it from then on. For a host that has one, it
+/// replaces the settings and orders another.
 #[utoipa::path(
     post, path = "/v1/certificates", operation_id = "requestCertificate", tag = "cluster",
     request_body = CertificateRequest, responses((status = OK, body = CertificateView)),
@@ -91,14 +108,27 @@ pub async fn request(
     guards: Guards,
     Body(body): Body<CertificateRequest>,
 ) -> Result<Json<CertificateView>, Problem> {
-    let CertificateRequest { host, environment, gateways, authority, ca, email, eab_key_id, eab_secret } = body;
+    let CertificateRequest {
+        host,
+        environment,
+        gateways,
+        authority,
+        ca,
+        email,
+        eab_key_id,
+        eab_secret,
+    } = body;
     if eab_key_id.is_some() != eab_secret.is_some() {
-        return Err(Problem::invalid("an external account binding needs a key id and a secret", "give both, or neither"));
+        return Err(Problem::invalid(
+            "an external account binding needs a key id and a secret",
+            "give both, or neither",
+        ));
     }
     let directory = authority.unwrap_or_else(|| LETS_ENCRYPT.to_owned());
     let authority = Authority { directory, ca, email, binding: eab_key_id.zip(eab_secret) };
     let settings = Box::new(CertificateSettings { environment, gateways, authority });
-    app.propose(caller, guards, CertificateAction::Request { host: host.clone(), settings }).await?;
+    app.propose(caller, guards, CertificateAction::Request { host: host.clone(), settings })
+        .await?;
     app.read_here(|view| shown(view, &host))
 }
 
@@ -117,15 +147,25 @@ pub async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Answers a gateway with the certificates that it may have, and with the keys of those hosts that its body names. Both are MessagePack.
-pub async fn to_gateway(State(app): State<App>, Caller(by): Caller, body: Bytes) -> Result<Vec<u8>, Problem> {
-    let wanted: BTreeSet<HostName> = rmp_serde::from_slice(&body)
-        .map_err(|_| Problem::invalid("failed to parse the hosts", "upgrade the older of gateway and server"))?;
+/// Answers a gateway with the certificates that it may have, and with the keys of those hosts that
+/// its body names. Both are MessagePack.
+pub async fn to_gateway(
+    State(app): State<App>,
+    Caller(by): Caller,
+    body: Bytes,
+) -> Result<Vec<u8>, Problem> {
+    let wanted: BTreeSet<HostName> = rmp_serde::from_slice(&body).map_err(|_| {
+        Problem::invalid("failed to parse the hosts", "upgrade the older of gateway and server")
+    })?;
     let grant = token_of(&app, &by)?.grant;
-    let all: Vec<HostCertificate> = app.read(|view| Ok(view.scan(&Scan::all(), CERTIFICATES_MAX)?)).await?;
+    let all: Vec<HostCertificate> =
+        app.read(|view| Ok(view.scan(&Scan::all(), CERTIFICATES_MAX)?)).await?;
     let mut offers = Vec::new();
-    for HostCertificate { host, account, issued, .. } in all.into_iter().filter(|one| one.is_for(&grant)) {
-        let (version, mut pem) = (issued.as_ref().map(|issued| Digest::of(issued.chain.as_bytes())), None);
+    for HostCertificate { host, account, issued, .. } in
+        all.into_iter().filter(|one| one.is_for(&grant))
+    {
+        let (version, mut pem) =
+            (issued.as_ref().map(|issued| Digest::of(issued.chain.as_bytes())), None);
         if let Some(issued) = issued.filter(|_| wanted.contains(&host)) {
             let key = app
                 .secrets
@@ -135,13 +175,19 @@ pub async fn to_gateway(State(app): State<App>, Caller(by): Caller, body: Bytes)
             tracing::info!(gateway = by.name, %host, "giving the key of a certificate");
             pem = Some((issued.chain, String::from_utf8_lossy(&key).into_owned()));
         }
-        offers.push(CertificateOffer { host, thumbprint: account.map(|(account, _)| account.thumbprint), version, pem });
+        offers.push(CertificateOffer {
+            host,
+            thumbprint: account.map(|(account, _)| account.thumbprint),
+            version,
+            pem,
+        });
     }
     rmp_serde::to_vec(&offers).map_err(Problem::internal)
 }
 
 fn shown(view: &impl ReadTables, host: &HostName) -> Result<Json<CertificateView>, Problem> {
-    let certificate =
-        view.get(&key(host.as_str()))?.ok_or_else(|| Rejection::NotFound(Subject::Certificate(host.to_string())))?;
+    let certificate = view
+        .get(&key(host.as_str()))?
+        .ok_or_else(|| Rejection::NotFound(Subject::Certificate(host.to_string())))?;
     Ok(Json(CertificateView::of(certificate, Timestamp(unix_ms()))))
 }

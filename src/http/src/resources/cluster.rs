@@ -47,7 +47,8 @@ pub async fn get(State(app): State<App>) -> Result<Json<ClusterView>, Problem> {
             targets: cluster.target_count,
             targets_connected: connected(view)?.len(),
             runners: view.scan::<Runner>(&Scan::all(), SCAN_RECORDS_MAX)?.len() as u64,
-            machine_token_expires_at: next_machine_expiry(view, Timestamp(unix_ms()))?.map(|at| at.0),
+            machine_token_expires_at: next_machine_expiry(view, Timestamp(unix_ms()))?
+                .map(|at| at.0),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }))
     })
@@ -59,7 +60,10 @@ pub async fn get(State(app): State<App>) -> Result<Json<ClusterView>, Problem> {
     get, path = "/v1/whoami", operation_id = "getIdentity", tag = "cluster",
     responses((status = OK, body = WhoamiView)),
 )]
-pub async fn whoami(State(app): State<App>, Caller(caller): Caller) -> Result<Json<WhoamiView>, Problem> {
+pub async fn whoami(
+    State(app): State<App>,
+    Caller(caller): Caller,
+) -> Result<Json<WhoamiView>, Problem> {
     let token = token_of(&app, &caller)?;
     let (token_id, expires_at) = (token.id().to_string(), token.expires_at.0);
     Ok(Json(WhoamiView { role: caller.role, name: caller.name, token_id, expires_at }))

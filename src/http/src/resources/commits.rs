@@ -30,7 +30,8 @@ const BETWEEN_MAX: usize = 100;
 /// Time for reading commits, which may include a fetch.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
-/// Requests that run git at the same time; the others wait in turn. A slow forge does not hold up hosted repositories.
+/// Requests that run git at the same time; the others wait in turn. A slow forge does not hold up
+/// hosted repositories.
 static READING_HOSTED: Semaphore = Semaphore::const_new(8);
 static READING_REMOTE: Semaphore = Semaphore::const_new(8);
 
@@ -49,7 +50,8 @@ pub struct CommitQuery {
     to: Option<ReleaseId>,
 }
 
-/// Describes commits of a pipeline's repository: some by id, or those that one release has and another lacks.
+/// Describes commits of a pipeline's repository: some by id, or those that one release has and
+/// another lacks.
 #[utoipa::path(
     get, path = "/v1/pipelines/{name}/commits", operation_id = "listCommits", tag = "pipelines",
     params(("name" = String, Path), CommitQuery), responses((status = OK, body = CommitsView)),
@@ -59,22 +61,38 @@ pub async fn list(
     At(name): At<PipelineName>,
     Params(query): Params<CommitQuery>,
 ) -> Result<Json<CommitsView>, Problem> {
-    let pipeline: Pipeline = app.read_here(|view| existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone())))?;
+    let pipeline: Pipeline = app.read_here(|view| {
+        existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))
+    })?;
     let mut commits = match query {
         CommitQuery { ids: Some(ids), from: None, to: None } => {
-            let ids: Vec<CommitId> = ids.split(',').map(str::parse).collect::<Result<_, _>>().unwrap_or_default();
+            let ids: Vec<CommitId> =
+                ids.split(',').map(str::parse).collect::<Result<_, _>>().unwrap_or_default();
             if !(1..=IDS_MAX).contains(&ids.len()) {
                 let hint = format!("write 1 to {IDS_MAX} full ids of commits, separated by commas");
                 return Err(Problem::unprocessable("`ids` is not a list of commits", hint));
             }
             described(&app, &pipeline, &ids, READ_WITHIN).await
         }
-        CommitQuery { ids: None, from: Some(from), to: Some(to) } if from.pipeline == name && to.pipeline == name => {
-            let ends = [releases::live_or_archived(&app, from).await?.commit, releases::live_or_archived(&app, to).await?.commit];
-            let between = async |files: CommitFiles| files.between(&ends[0], &ends[1], BETWEEN_MAX + 1).await.ok();
+        CommitQuery { ids: None, from: Some(from), to: Some(to) }
+            if from.pipeline == name && to.pipeline == name =>
+        {
+            let ends = [
+                releases::live_or_archived(&app, from).await?.commit,
+                releases::live_or_archived(&app, to).await?.commit,
+            ];
+            let between = async |files: CommitFiles| {
+                files.between(&ends[0], &ends[1], BETWEEN_MAX + 1).await.ok()
+            };
             let Some(commits) = read(&app, &pipeline, &ends, READ_WITHIN, between).await else {
-                let why = format!("the repository of {name} lacks a commit of these releases, or cannot be read now");
-                return Ok(Json(CommitsView { commits: Vec::new(), more: false, unavailable: Some(why) }));
+                let why = format!(
+                    "the repository of {name} lacks a commit of these releases, or cannot be read now"
+                );
+                return Ok(Json(CommitsView {
+                    commits: Vec::new(),
+                    more: false,
+                    unavailable: Some(why),
+                }));
             };
             commits
         }
@@ -87,13 +105,29 @@ pub async fn list(
     };
     let more = commits.len() > BETWEEN_MAX;
     commits.truncate(BETWEEN_MAX);
-    let view = |CommitSummary { id, at, author, subject }| CommitView { id: id.to_string(), author, subject, at: at.0 };
-    Ok(Json(CommitsView { commits: commits.into_iter().map(view).collect(), more, unavailable: None }))
+    let view = |CommitSummary { id, at, author, subject }| CommitView {
+        id: id.to_string(),
+        author,
+        subject,
+        at: at.0,
+    };
+    Ok(Json(CommitsView {
+        commits: commits.into_iter().map(view).collect(),
+        more,
+        unavailable: None,
+    }))
 }
 
 /// Those of `ids` that can be read in time.
-pub async fn described(app: &App, pipeline: &Pipeline, ids: &[CommitId], within: Duration) -> Vec<CommitSummary> {
-    read(app, pipeline, ids, within, async |files: CommitFiles| files.describe(ids).await.ok()).await.unwrap_or_default()
+pub async fn described(
+    app: &App,
+    pipeline: &Pipeline,
+    ids: &[CommitId],
+    within: Duration,
+) -> Vec<CommitSummary> {
+    read(app, pipeline, ids, within, async |files: CommitFiles| files.describe(ids).await.ok())
+        .await
+        .unwrap_or_default()
 }
 
 async fn read<F: Future<Output = Option<Vec<CommitSummary>>>>(
@@ -104,10 +138,16 @@ async fn read<F: Future<Output = Option<Vec<CommitSummary>>>>(
     read: impl FnOnce(CommitFiles) -> F,
 ) -> Option<Vec<CommitSummary>> {
     let reading = async {
-        let turns = if matches!(pipeline.source, Source::Hosted(_)) { &READING_HOSTED } else { &READING_REMOTE };
+        let turns = if matches!(pipeline.source, Source::Hosted(_)) {
+            &READING_HOSTED
+        } else {
+            &READING_REMOTE
+        };
         let _turn = turns.acquire().await.ok()?;
         let files = match &pipeline.source {
-            Source::Hosted(repository) => app.git.as_ref()?.commit_files(repository).await.map_err(ResolveError::from),
+            Source::Hosted(repository) => {
+                app.git.as_ref()?.commit_files(repository).await.map_err(ResolveError::from)
+            }
             Source::Remote(url) => app.commits.mirrored(pipeline, url, wanted).await,
         };
         read(files.inspect_err(|error| tracing::debug!(pipeline = %pipeline.name, %error, "failed to read commits")).ok()?).await

@@ -1,4 +1,5 @@
-//! `/v1/discovery/prometheus`: the instances that answer, in the format of Prometheus's HTTP service discovery.
+//! `/v1/discovery/prometheus`: the instances that answer, in the format of Prometheus's HTTP
+//! service discovery.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -39,7 +40,8 @@ pub struct DiscoveryFilter {
     /// Returns only instances in this environment.
     #[param(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// Name of the port to scrape; instances without it are left out. Default: `metrics`, or else the port that gets users' requests.
+    /// Name of the port to scrape; instances without it are left out. Default: `metrics`, or else
+    /// the port that gets users' requests.
     #[param(value_type = Option<String>)]
     port: Option<PortName>,
 }
@@ -53,8 +55,9 @@ pub struct ScrapeGroupView {
     labels: BTreeMap<String, String>,
 }
 
-/// Lists the instances that pass their probes, warm ones included, for `http_sd_configs` of Prometheus. Fails rather than leave any out,
-/// if the deployments have more than 50,000 targets together.
+/// Lists the instances that pass their probes, warm ones included, for `http_sd_configs` of
+/// Prometheus. Fails rather than leave any out, if the deployments have more than 50,000 targets
+/// together.
 #[utoipa::path(
     get, path = "/v1/discovery/prometheus", operation_id = "listScrapeTargets", tag = "health",
     params(DiscoveryFilter),
@@ -67,19 +70,32 @@ pub async fn prometheus(
     app.read(move |view| groups(view, &filter, REPORTS_MAX).map(Json)).await
 }
 
-fn groups<T: ReadTables>(tables: &T, filter: &DiscoveryFilter, reports_max: u64) -> Result<Vec<ScrapeGroupView>, Problem> {
+fn groups<T: ReadTables>(
+    tables: &T,
+    filter: &DiscoveryFilter,
+    reports_max: u64,
+) -> Result<Vec<ScrapeGroupView>, Problem> {
     let mut releases: BTreeMap<ReleaseId, Option<Release>> = BTreeMap::new();
     let mut groups = Vec::new();
-    for (DeploymentByPipeline { pipeline, environment, .. }, targets) in chosen(tables, filter, reports_max)? {
+    for (DeploymentByPipeline { pipeline, environment, .. }, targets) in
+        chosen(tables, filter, reports_max)?
+    {
         for index in targets {
-            let Some((target, instances)) = answering_on(tables, (&pipeline, &environment), index)? else { continue };
+            let Some((target, instances)) = answering_on(tables, (&pipeline, &environment), index)?
+            else {
+                continue;
+            };
             for instance in instances {
                 let release = match releases.entry(instance.release.clone()) {
                     Entry::Occupied(known) => known.into_mut(),
-                    Entry::Vacant(unknown) => unknown.insert(tables.get(&release_key(&instance.release))?),
+                    Entry::Vacant(unknown) => {
+                        unknown.insert(tables.get(&release_key(&instance.release))?)
+                    }
                 };
-                groups
-                    .extend(port(&instance, filter.port.as_ref(), release.as_ref()).map(|port| group(&target, &instance, port)));
+                groups.extend(
+                    port(&instance, filter.port.as_ref(), release.as_ref())
+                        .map(|port| group(&target, &instance, port)),
+                );
             }
         }
     }
@@ -93,22 +109,28 @@ fn chosen<T: ReadTables>(
     reports_max: u64,
 ) -> Result<Vec<(DeploymentByPipeline, RoaringBitmap)>, Problem> {
     let too_many = || {
-        let detail = format!("these deployments are too large for one answer, which covers at most {reports_max} targets");
+        let detail = format!(
+            "these deployments are too large for one answer, which covers at most {reports_max} targets"
+        );
         Problem::unprocessable(
             detail,
             "add `pipeline` and `environment` to the URL, and give Prometheus one URL for each deployment",
         )
     };
     if let Some(name) = &filter.environment {
-        let _: Environment = existing(tables, &key(name.as_str()), || Subject::Environment(name.clone()))?;
+        let _: Environment =
+            existing(tables, &key(name.as_str()), || Subject::Environment(name.clone()))?;
     }
     let mut scan = Scan::all();
     if let Some(name) = &filter.pipeline {
-        let _: Pipeline = existing(tables, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
+        let _: Pipeline =
+            existing(tables, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
         scan = Scan::prefix(key(name.as_str()));
     }
     let mut deployments: Vec<DeploymentByPipeline> = tables.scan(&scan, SCAN_RECORDS_MAX)?;
-    deployments.retain(|deployment| filter.environment.as_ref().is_none_or(|name| deployment.environment == *name));
+    deployments.retain(|deployment| {
+        filter.environment.as_ref().is_none_or(|name| deployment.environment == *name)
+    });
     let (mut chosen, mut reports) = (Vec::new(), 0);
     for deployment in deployments {
         let members = members(tables, &deployment.environment)?;
@@ -122,7 +144,11 @@ fn chosen<T: ReadTables>(
     Ok(chosen)
 }
 
-fn port(instance: &InstanceObserved, wanted: Option<&PortName>, release: Option<&Release>) -> Option<u16> {
+fn port(
+    instance: &InstanceObserved,
+    wanted: Option<&PortName>,
+    release: Option<&Release>,
+) -> Option<u16> {
     let metrics = || instance.ports.keys().find(|name| name.as_str() == "metrics");
     let traffic = || release?.file.service.get(&instance.service)?.traffic_port();
     instance.ports.get(wanted.or_else(metrics).or_else(traffic)?).copied()
@@ -179,7 +205,10 @@ mod tests {
         let listed = |port: Option<&str>| {
             let filter = DiscoveryFilter { port: port.map(name), ..DiscoveryFilter::default() };
             let groups = groups(&world.tables, &filter, 2).unwrap();
-            groups.iter().map(|group| format!("{} {}", group.labels["release"], group.targets[0])).collect::<Vec<_>>()
+            groups
+                .iter()
+                .map(|group| format!("{} {}", group.labels["release"], group.targets[0]))
+                .collect::<Vec<_>>()
         };
         assert_eq!(listed(None), ["shop@2 10.0.0.0:20002", "shop@1 10.0.0.0:20000"]);
         assert_eq!(listed(Some("http")), ["shop@2 10.0.0.0:20001", "shop@1 10.0.0.0:20000"]);

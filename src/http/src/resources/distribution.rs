@@ -13,13 +13,17 @@ use swell_model::{distribution::Spread, ids::RolloutId};
     params(("id" = String, Path)),
     responses((status = OK, body = SpreadView)),
 )]
-pub async fn spread(State(app): State<App>, At(id): At<RolloutId>) -> Result<Json<SpreadView>, Problem> {
+pub async fn spread(
+    State(app): State<App>,
+    At(id): At<RolloutId>,
+) -> Result<Json<SpreadView>, Problem> {
     let rollout = rollouts::live_or_archived(&app, id).await?;
     let spread = app.sessions.spreads(Some(id)).await.remove(&id);
     app.read(move |view| Ok(Json(SpreadView::of(view, &rollout, spread)?))).await
 }
 
-/// Shows which peer ports the agents could not reach during the newest rollouts, and who sent wrong bytes.
+/// Shows which peer ports the agents could not reach during the newest rollouts, and who sent wrong
+/// bytes.
 #[utoipa::path(
     get, path = "/v1/peer-ports", operation_id = "getPeerPorts", tag = "fleet",
     responses((status = OK, body = PeerPortsView)),

@@ -34,14 +34,22 @@ use swell_raft::View;
     params(Listing),
     responses((status = OK, body = Page<EnvironmentView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<EnvironmentView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<Listing>,
+) -> Result<Json<Page<EnvironmentView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<EnvironmentName> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
         let (environments, last) = page::collect::<_, Environment>(view, scan, limit, |_| true)?;
-        let items: Result<_, _> = environments.into_iter().map(|kept| EnvironmentView::new(view, kept, 0)).collect();
-        Ok(Json(Page { items: items?, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
+        let items: Result<_, _> =
+            environments.into_iter().map(|kept| EnvironmentView::new(view, kept, 0)).collect();
+        Ok(Json(Page {
+            items: items?,
+            next: last.map(|last| last.name.to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -52,7 +60,10 @@ pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Res
     params(("name" = String, Path)),
     responses((status = OK, body = EnvironmentView)),
 )]
-pub async fn get(State(app): State<App>, At(name): At<EnvironmentName>) -> Result<Answer<EnvironmentView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(name): At<EnvironmentName>,
+) -> Result<Answer<EnvironmentView>, Problem> {
     with_names(&app, name).await
 }
 
@@ -62,17 +73,27 @@ async fn with_names(app: &App, name: EnvironmentName) -> Result<Answer<Environme
 }
 
 /// The answer to a change that concerns no target: one record, however large the environment is.
-pub(super) fn changed(app: &App, name: &EnvironmentName, outcome: &Outcome) -> Result<Answer<EnvironmentView>, Problem> {
+pub(super) fn changed(
+    app: &App,
+    name: &EnvironmentName,
+    outcome: &Outcome,
+) -> Result<Answer<EnvironmentView>, Problem> {
     Ok(app.read_here(|view| shown(view, name, 0))?.after(outcome))
 }
 
-fn shown(view: &View, name: &EnvironmentName, named_max: usize) -> Result<Answer<EnvironmentView>, Problem> {
-    let environment: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
+fn shown(
+    view: &View,
+    name: &EnvironmentName,
+    named_max: usize,
+) -> Result<Answer<EnvironmentView>, Problem> {
+    let environment: Environment =
+        existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
     let revision = environment.revision;
     Ok(Answer::read(view, EnvironmentView::new(view, environment, named_max)?, Some(revision)))
 }
 
-/// Lists the deployments of an environment, by pipeline: health, stable release, open rollout, history and quarantined releases.
+/// Lists the deployments of an environment, by pipeline: health, stable release, open rollout,
+/// history and quarantined releases.
 #[utoipa::path(
     get, path = "/v1/environments/{name}/deployments", operation_id = "listEnvironmentDeployments", tag = "environments",
     params(("name" = String, Path), Listing),
@@ -87,11 +108,17 @@ pub async fn deployments(
     let after: Option<PipelineName> = page::cursor(&query.cursor)?;
     let recent = app.sessions.recent_traffic(None).await;
     app.read(move |view| {
-        let _: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
-        let scan = page::scan(key(name.as_str()), after.map(|pipeline| deployment_key(&name, &pipeline)));
+        let _: Environment =
+            existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
+        let scan =
+            page::scan(key(name.as_str()), after.map(|pipeline| deployment_key(&name, &pipeline)));
         let (deployments, last) = page::collect::<_, Deployment>(view, scan, limit, |_| true)?;
         let items = DeploymentView::all(view, deployments, &recent)?;
-        Ok(Json(Page { items, next: last.map(|last| last.pipeline.to_string()), as_of: view.applied() }))
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| last.pipeline.to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -139,18 +166,29 @@ pub async fn all_deployments(
     app.read(move |view| {
         let (deployments, last) = if let Some(pipeline) = query.pipeline {
             let prefix = key(pipeline.as_str());
-            let after = after.map(|Position(environment, _)| prefix.clone().then(environment.as_str()));
-            let find =
-                |listed: &DeploymentByPipeline| view.get::<Deployment>(&deployment_key(&listed.environment, &listed.pipeline));
-            let (deployments, last) = page::collect_indexed(view, page::scan(prefix, after), limit, find)?;
+            let after =
+                after.map(|Position(environment, _)| prefix.clone().then(environment.as_str()));
+            let find = |listed: &DeploymentByPipeline| {
+                view.get::<Deployment>(&deployment_key(&listed.environment, &listed.pipeline))
+            };
+            let (deployments, last) =
+                page::collect_indexed(view, page::scan(prefix, after), limit, find)?;
             (deployments, last.map(|last: DeploymentByPipeline| (last.environment, last.pipeline)))
         } else {
-            let after = after.map(|Position(environment, pipeline)| deployment_key(&environment, &pipeline));
-            let (deployments, last) = page::collect::<_, Deployment>(view, page::scan(Key::all(), after), limit, |_| true)?;
+            let after = after
+                .map(|Position(environment, pipeline)| deployment_key(&environment, &pipeline));
+            let (deployments, last) =
+                page::collect::<_, Deployment>(view, page::scan(Key::all(), after), limit, |_| {
+                    true
+                })?;
             (deployments, last.map(|last| (last.environment, last.pipeline)))
         };
         let next = last.map(|(environment, pipeline)| format!("{environment}/{pipeline}"));
-        Ok(Json(Page { items: DeploymentView::all(view, deployments, &recent)?, next, as_of: view.applied() }))
+        Ok(Json(Page {
+            items: DeploymentView::all(view, deployments, &recent)?,
+            next,
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -171,7 +209,8 @@ pub struct CreateEnvironment {
     /// Largest first wave: a number of targets such as `3`, or a share such as `10%`.
     #[schema(value_type = Option<String>)]
     max_first_wave: Option<Amount>,
-    /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says. Also turns shadow mode off.
+    /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says.
+    /// Also turns shadow mode off.
     #[serde(default)]
     pause_inconclusive: bool,
 }
@@ -192,7 +231,12 @@ pub async fn create(
     let action = EnvironmentAction::Create {
         name: name.clone(),
         selector,
-        policy: PolicyLimits { min_bake, max_first_wave, pause_inconclusive, ..PolicyLimits::default() },
+        policy: PolicyLimits {
+            min_bake,
+            max_first_wave,
+            pause_inconclusive,
+            ..PolicyLimits::default()
+        },
     };
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/environments/{name}");
@@ -221,7 +265,8 @@ pub async fn freeze(
     At(name): At<EnvironmentName>,
     Body(FreezeEnvironment { why }): Body<FreezeEnvironment>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let outcome = app.propose(caller, guards, EnvironmentAction::Freeze { name: name.clone(), why }).await?;
+    let outcome =
+        app.propose(caller, guards, EnvironmentAction::Freeze { name: name.clone(), why }).await?;
     changed(&app, &name, &outcome)
 }
 
@@ -237,7 +282,8 @@ pub async fn unfreeze(
     guards: Guards,
     At(name): At<EnvironmentName>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let outcome = app.propose(caller, guards, EnvironmentAction::Unfreeze { name: name.clone() }).await?;
+    let outcome =
+        app.propose(caller, guards, EnvironmentAction::Unfreeze { name: name.clone() }).await?;
     changed(&app, &name, &outcome)
 }
 
@@ -253,6 +299,8 @@ pub async fn clear_quarantine(
     guards: Guards,
     At((name, release)): At<(EnvironmentName, ReleaseId)>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let outcome = app.propose(caller, guards, EnvironmentAction::ClearQuarantine { name: name.clone(), release }).await?;
+    let outcome = app
+        .propose(caller, guards, EnvironmentAction::ClearQuarantine { name: name.clone(), release })
+        .await?;
     changed(&app, &name, &outcome)
 }

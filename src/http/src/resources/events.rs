@@ -1,4 +1,5 @@
-//! `/v1/events`: the event log in pages, as server-sent events, or over a WebSocket, all with the same cursors.
+//! `/v1/events`: the event log in pages, as server-sent events, or over a WebSocket, all with the
+//! same cursors.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -49,7 +50,8 @@ use swell_projections::event_tail::EncodedEvent;
 
 /// How many events about one build or rollout are shown with it.
 const ABOUT_MAX: usize = 200;
-/// Events about a build or rollout that happened so long after its end are not looked for in the archive.
+/// Events about a build or rollout that happened so long after its end are not looked for in the
+/// archive.
 const ABOUT_AFTER_END: Millis = Millis(3_600_000);
 /// How long a WebSocket client may take to accept a frame.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,12 +61,15 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct EventQuery {
-    /// Returns only events after this one, such as `120.3`; `0.0` starts with the oldest. Without it, a stream starts with the
-    /// next event (or after `Last-Event-ID`), and a page with the oldest.
+    /// Returns only events after this one, such as `120.3`; `0.0` starts with the oldest. Without
+    /// it, a stream starts with the next event (or after `Last-Event-ID`), and a page with the
+    /// oldest.
     after: Option<String>,
-    /// Returns only events about these subjects, separated by commas: `rollout/r7`, or all of a kind: `build/`.
+    /// Returns only events about these subjects, separated by commas: `rollout/r7`, or all of a
+    /// kind: `build/`.
     subject: Option<String>,
-    /// Pages only: `audit` returns only what people did, changes of tokens, and denials; `changes` leaves out routine steps.
+    /// Pages only: `audit` returns only what people did, changes of tokens, and denials; `changes`
+    /// leaves out routine steps.
     #[param(inline)]
     only: Option<Only>,
     /// Pages only: returns only what the person with this name did.
@@ -94,10 +99,11 @@ enum Order {
     Newest,
 }
 
-/// Lists events, or follows them: as server-sent events (`Accept: text/event-stream`), over a WebSocket (an upgrade), or else as a
-/// page. Streams send a `cursor` at the start and as a heartbeat, from which a client can resume. Old events are read from the archive: pages
-/// and streams from there are slower, and a page may be short, with a cursor. A cursor after which this server lacks events fails with 410
-/// and the current one.
+/// Lists events, or follows them: as server-sent events (`Accept: text/event-stream`), over a
+/// WebSocket (an upgrade), or else as a page. Streams send a `cursor` at the start and as a
+/// heartbeat, from which a client can resume. Old events are read from the archive: pages and
+/// streams from there are slower, and a page may be short, with a cursor. A cursor after which this
+/// server lacks events fails with 410 and the current one.
 #[utoipa::path(
     get, path = "/v1/events", operation_id = "listEvents", tag = "events",
     params(EventQuery),
@@ -116,7 +122,8 @@ pub async fn events(
 ) -> Result<Response, Problem> {
     let filter = SubjectFilter::parse(query.subject.as_deref())?;
     if query.after.is_some() && query.cursor.is_some() {
-        let hint = "send `after` for the first page, then only `cursor`, with `next` of the previous page";
+        let hint =
+            "send `after` for the first page, then only `cursor`, with `next` of the previous page";
         return Err(Problem::unprocessable("`after` and `cursor` are both given", hint));
     }
     let is_newest_first = query.order == Some(Order::Newest);
@@ -126,19 +133,38 @@ pub async fn events(
             "use `since` to say how far back the list goes",
         ));
     }
-    let last_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).filter(|id| !id.is_empty()).map(str::to_owned);
+    let last_id = headers
+        .get("last-event-id")
+        .and_then(|id| id.to_str().ok())
+        .filter(|id| !id.is_empty())
+        .map(str::to_owned);
     let after: Option<EventSeq> = page::cursor(&last_id.or(query.after).or(query.cursor))?;
-    let streams = headers.get(ACCEPT).and_then(|kind| kind.to_str().ok()).is_some_and(|kind| kind.contains("text/event-stream"));
+    let streams = headers
+        .get(ACCEPT)
+        .and_then(|kind| kind.to_str().ok())
+        .is_some_and(|kind| kind.contains("text/event-stream"));
     let EventQuery { only, by, pipeline, since, until, .. } = query;
     if upgrade.is_err() && !streams {
-        let selection = Selection { filter, only, by, pipeline, since: since.map(Timestamp), until: until.map(Timestamp) };
+        let selection = Selection {
+            filter,
+            only,
+            by,
+            pipeline,
+            since: since.map(Timestamp),
+            until: until.map(Timestamp),
+        };
         let page = match is_newest_first {
             true => newest_first(&app, after, selection, query.limit).await,
             false => oldest_first(&app, after, selection, query.limit).await,
         };
         return page.map(IntoResponse::into_response);
     }
-    if only.is_some() || by.is_some() || pipeline.is_some() || since.or(until).is_some() || is_newest_first {
+    if only.is_some()
+        || by.is_some()
+        || pipeline.is_some()
+        || since.or(until).is_some()
+        || is_newest_first
+    {
         return Err(Problem::invalid(
             "a stream can only be filtered by `subject`",
             "leave the other filters out, or ask for pages",
@@ -154,7 +180,8 @@ pub async fn events(
     }
 }
 
-/// The items of a stream, without end, as many at a time as there are: first its cursor, so that a client knows where it starts.
+/// The items of a stream, without end, as many at a time as there are: first its cursor, so that a
+/// client knows where it starts.
 fn items(stream: EventStream) -> impl Stream<Item = Vec<StreamItem>> + Send {
     let first = vec![StreamItem::Cursor(stream.cursor())];
     let later = stream::unfold(Some(stream), |stream| async move {
@@ -168,10 +195,14 @@ fn items(stream: EventStream) -> impl Stream<Item = Vec<StreamItem>> + Send {
 }
 
 fn over_sse(stream: EventStream) -> Response {
-    let frames = items(stream).flat_map(stream::iter).map(|item| Ok::<_, Infallible>(sse_frame(item)));
+    let frames =
+        items(stream).flat_map(stream::iter).map(|item| Ok::<_, Infallible>(sse_frame(item)));
     // The last one keeps proxies from buffering events.
-    let headers =
-        [(CONTENT_TYPE.as_str(), "text/event-stream"), (CACHE_CONTROL.as_str(), "no-cache"), ("x-accel-buffering", "no")];
+    let headers = [
+        (CONTENT_TYPE.as_str(), "text/event-stream"),
+        (CACHE_CONTROL.as_str(), "no-cache"),
+        ("x-accel-buffering", "no"),
+    ];
     (headers, Body::from_stream(frames)).into_response()
 }
 
@@ -195,7 +226,8 @@ fn websocket_frame(item: StreamItem) -> String {
     }
 }
 
-/// Sends text frames: `{"event": …}`, `{"cursor": "120.3"}`, `{"problem": …}`. The client's frames are ignored, except a close.
+/// Sends text frames: `{"event": …}`, `{"cursor": "120.3"}`, `{"problem": …}`. The client's frames
+/// are ignored, except a close.
 async fn over_websocket(mut socket: WebSocket, stream: EventStream, _slot: Slot) {
     let items = items(stream);
     let mut items = std::pin::pin!(items);
@@ -208,21 +240,30 @@ async fn over_websocket(mut socket: WebSocket, stream: EventStream, _slot: Slot)
             },
         };
         let Some(items) = items else { return };
-        let frames: Vec<_> = items.into_iter().map(|item| Ok(Message::text(websocket_frame(item)))).collect();
+        let frames: Vec<_> =
+            items.into_iter().map(|item| Ok(Message::text(websocket_frame(item)))).collect();
         // Flushes once, after the last.
-        let sent = tokio::time::timeout(SEND_TIMEOUT, socket.send_all(&mut stream::iter(frames))).await;
+        let sent =
+            tokio::time::timeout(SEND_TIMEOUT, socket.send_all(&mut stream::iter(frames))).await;
         if !matches!(sent, Ok(Ok(()))) {
             return;
         }
     }
 }
 
-/// The newest events about `subject`, oldest first, from the event log and the archive. `from` and `to`: when it was created and when it
-/// ended; none of its events that happened much later is archived with the others, and none is read.
-pub async fn about(app: &App, subject: Subject, from: Timestamp, to: Option<Timestamp>) -> Result<NewestEvents, Problem> {
+/// The newest events about `subject`, oldest first, from the event log and the archive. `from` and
+/// `to`: when it was created and when it ended; none of its events that happened much later is
+/// archived with the others, and none is read.
+pub async fn about(
+    app: &App,
+    subject: Subject,
+    from: Timestamp,
+    to: Option<Timestamp>,
+) -> Result<NewestEvents, Problem> {
     let (events, wanted) = (app.node.events(), subject.clone());
     let read = app.read(move |view| {
-        let newest = events.by_subject(&wanted, None, true, ABOUT_MAX + 1).map_err(Problem::internal)?;
+        let newest =
+            events.by_subject(&wanted, None, true, ABOUT_MAX + 1).map_err(Problem::internal)?;
         let archived = archive::roots(view, ArchiveKind::Events)?;
         Ok((newest, archived.iter().map(|segment| segment.last_at).max()))
     });
@@ -234,7 +275,13 @@ pub async fn about(app: &App, subject: Subject, from: Timestamp, to: Option<Time
         let archived = archive::events_about(app, &subject, (from, to), ABOUT_MAX).await?;
         is_truncated = archived.is_truncated;
         // What is sealed leaves the event log a little later.
-        newest.extend(archived.events.into_iter().rev().filter(|event| oldest.is_none_or(|oldest| event.seq < oldest)));
+        newest.extend(
+            archived
+                .events
+                .into_iter()
+                .rev()
+                .filter(|event| oldest.is_none_or(|oldest| event.seq < oldest)),
+        );
     }
     is_truncated |= newest.len() > ABOUT_MAX;
     Ok(NewestEvents { events: newest.into_iter().take(ABOUT_MAX).rev().collect(), is_truncated })
@@ -256,6 +303,9 @@ mod tests {
         let encoded = EncodedEvent { encoded: encode(&event).into(), event: Arc::new(event) };
         let frame = sse_frame(StreamItem::Event(encoded.clone()));
         assert_eq!(frame.as_ptr(), encoded.encoded.as_ptr());
-        assert_eq!(json_of(&frame), serde_json::to_vec(&EventView::from(Event::clone(&encoded.event))).unwrap_or_default());
+        assert_eq!(
+            json_of(&frame),
+            serde_json::to_vec(&EventView::from(Event::clone(&encoded.event))).unwrap_or_default()
+        );
     }
 }

@@ -48,16 +48,27 @@ pub async fn list(
     shown(&app, name, query.environment).await
 }
 
-async fn shown(app: &App, pipeline: PipelineName, only: Option<EnvironmentName>) -> Result<Answer<FlagsView>, Problem> {
+async fn shown(
+    app: &App,
+    pipeline: PipelineName,
+    only: Option<EnvironmentName>,
+) -> Result<Answer<FlagsView>, Problem> {
     app.read(move |view| {
-        let _: Pipeline = existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
+        let _: Pipeline =
+            existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
         let environments: Vec<Environment> = match only {
-            Some(name) => vec![existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?],
+            Some(name) => {
+                vec![existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?]
+            }
             None => view.scan(&Scan::all(), SCAN_RECORDS_MAX)?,
         };
         let mut items = Vec::new();
         for Environment { name, .. } in environments {
-            items.extend(view.get::<FlagSet>(&key(name.as_str()).then(pipeline.as_str()))?.iter().flat_map(FlagView::all));
+            items.extend(
+                view.get::<FlagSet>(&key(name.as_str()).then(pipeline.as_str()))?
+                    .iter()
+                    .flat_map(FlagView::all),
+            );
         }
         Ok(Answer::read(view, FlagsView { items }, None))
     })
@@ -85,7 +96,8 @@ pub struct ChangeFlag {
     environment: Option<EnvironmentName>,
     /// The kind of change; without it the flag is set.
     operation: Option<FlagOperation>,
-    /// The share of each variant, which add up to 100%. `{"on": "10%", "off": "90%"}` makes a boolean. Empty: they stay.
+    /// The share of each variant, which add up to 100%. `{"on": "10%", "off": "90%"}` makes a
+    /// boolean. Empty: they stay.
     #[serde(default)]
     #[schema(value_type = BTreeMap<String, String>)]
     variants: BTreeMap<String, BasisPoints>,
@@ -99,7 +111,8 @@ pub struct ChangeFlag {
     why: Option<String>,
 }
 
-/// Sets or removes a flag, or undoes its last change. In a protected environment only operators and admins may. Returns the flags there.
+/// Sets or removes a flag, or undoes its last change. In a protected environment only operators and
+/// admins may. Returns the flags there.
 #[utoipa::path(
     post, path = "/v1/pipelines/{name}/flags/{flag}", operation_id = "changeFlag", tag = "flags",
     params(("name" = String, Path), ("flag" = String, Path)),
@@ -122,7 +135,13 @@ pub async fn change(
         FlagOperation::Remove => FlagEdit::Remove,
         FlagOperation::Undo => FlagEdit::Undo,
     };
-    let action = FlagAction { environment: environment.clone(), pipeline: pipeline.clone(), name, edit, why };
+    let action = FlagAction {
+        environment: environment.clone(),
+        pipeline: pipeline.clone(),
+        name,
+        edit,
+        why,
+    };
     let outcome = app.propose(caller, guards, action).await?;
     Ok(shown(&app, pipeline, Some(environment)).await?.after(&outcome))
 }

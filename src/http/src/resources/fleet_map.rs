@@ -1,4 +1,5 @@
-//! `/v1/fleet/layout` and `/v1/fleet/map`: the place and the state of every target, for drawing them all.
+//! `/v1/fleet/layout` and `/v1/fleet/map`: the place and the state of every target, for drawing
+//! them all.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -29,7 +30,8 @@ pub async fn layout(State(app): State<App>) -> Result<Json<FleetLayoutView>, Pro
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct MapQuery {
-    /// Shows the health and the release of this pipeline. Default: the worst health of all pipelines.
+    /// Shows the health and the release of this pipeline. Default: the worst health of all
+    /// pipelines.
     #[param(value_type = Option<String>)]
     pipeline: Option<PipelineName>,
     /// Tags of the chunks that the client has, separated by dots. These chunks are left out.
@@ -41,7 +43,10 @@ pub struct MapQuery {
     get, path = "/v1/fleet/map", operation_id = "getFleetMap", tag = "fleet",
     params(MapQuery), responses((status = OK, body = FleetMapView)),
 )]
-pub async fn map(State(app): State<App>, Params(query): Params<MapQuery>) -> Result<Json<FleetMapView>, Problem> {
+pub async fn map(
+    State(app): State<App>,
+    Params(query): Params<MapQuery>,
+) -> Result<Json<FleetMapView>, Problem> {
     let summaries = Arc::clone(&app.summaries);
     app.read(move |view| {
         if let Some(name) = &query.pipeline {

@@ -54,7 +54,9 @@ fn provider<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Provider, D::Er
 }
 
 impl From<Forge> for ForgeView {
-    fn from(Forge { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret }: Forge) -> Self {
+    fn from(
+        Forge { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret }: Forge,
+    ) -> Self {
         Self { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret }
     }
 }
@@ -64,18 +66,26 @@ impl From<Forge> for ForgeView {
     get, path = "/v1/forges", operation_id = "listForges", tag = "triggers",
     params(Listing), responses((status = OK, body = Page<ForgeView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<ForgeView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<Listing>,
+) -> Result<Json<Page<ForgeView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<ForgeName> = page::cursor(&query.cursor)?;
     app.read_here(|view| {
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
         let (forges, last) = page::collect::<_, Forge>(view, scan, limit, |_| true)?;
         let items = forges.into_iter().map(ForgeView::from).collect();
-        Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| last.name.to_string()),
+            as_of: view.applied(),
+        }))
     })
 }
 
-/// Registers a forge, or replaces all of its settings. The pipelines of its repositories build their branches from now on.
+/// Registers a forge, or replaces all of its settings. The pipelines of its repositories build
+/// their branches from now on.
 #[utoipa::path(
     post, path = "/v1/forges", operation_id = "setForge", tag = "triggers",
     request_body = ForgeView, responses((status = OK, body = ForgeView)),
@@ -86,7 +96,8 @@ pub async fn set(
     guards: Guards,
     Body(wanted): Body<ForgeView>,
 ) -> Result<Answer<ForgeView>, Problem> {
-    let ForgeView { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret } = wanted;
+    let ForgeView { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret } =
+        wanted;
     let forge = Forge { name, provider, url, owner, ssh_host, api_url, hook_secret, token_secret };
     let action = TriggerAction::SetForge(forge.clone().into());
     // The log keeps what the rules refuse, too, and an address may hold a password.
@@ -99,7 +110,8 @@ pub async fn set(
     Ok(Answer::read(&app.node.view(), ForgeView::from(forge), None).after(&outcome))
 }
 
-/// Removes a forge. Its pipelines follow their repositories no more, unless they have a trigger of their own.
+/// Removes a forge. Its pipelines follow their repositories no more, unless they have a trigger of
+/// their own.
 #[utoipa::path(
     delete, path = "/v1/forges/{name}", operation_id = "removeForge", tag = "triggers",
     params(("name" = String, Path)), responses((status = NO_CONTENT)),

@@ -1,4 +1,5 @@
-//! `/git/{repository}/…`: git's smart HTTP protocol for hosted repositories, passed on to their store.
+//! `/git/{repository}/…`: git's smart HTTP protocol for hosted repositories, passed on to their
+//! store.
 
 use axum::{
     body::Body,
@@ -21,17 +22,26 @@ pub async fn serve(
 ) -> Result<Response, Problem> {
     let Some(hosted) = &app.git else {
         let hint = "create a pipeline for an external repository with `swell pipeline create NAME --url URL`";
-        return Err(Problem::new(StatusCode::NOT_FOUND, "not_hosted", "this server hosts no repositories", hint));
+        return Err(Problem::new(
+            StatusCode::NOT_FOUND,
+            "not_hosted",
+            "this server hosts no repositories",
+            hint,
+        ));
     };
-    let name: RepositoryName =
-        name.strip_suffix(".git").unwrap_or(&name).parse().map_err(|error: swell_model::ids::IdError| {
+    let name: RepositoryName = name.strip_suffix(".git").unwrap_or(&name).parse().map_err(
+        |error: swell_model::ids::IdError| {
             Problem::invalid(error.to_string(), "check the name in the repository's address")
-        })?;
+        },
+    )?;
     if caller.role == Role::Runner {
         attempts::check_fetch(&app, &caller, name.clone()).await?;
     }
     // From the verified role, however the guard classified the request.
-    let access =
-        if caller.role.allows(Role::Developer) { Access::Write { pusher: caller } } else { Access::Read { fetcher: caller } };
+    let access = if caller.role.allows(Role::Developer) {
+        Access::Write { pusher: caller }
+    } else {
+        Access::Read { fetcher: caller }
+    };
     Ok(hosted.serve(&name, &sub_path, access, request).await.map(Body::new).into_response())
 }

@@ -27,27 +27,45 @@ pub struct ReadyQuery {
     verbose: Option<String>,
 }
 
-/// Shows whether this server is ready: it knows a leader, takes part in the cluster, and its content store answers.
+/// Shows whether this server is ready: it knows a leader, takes part in the cluster, and its
+/// content store answers.
 #[utoipa::path(
     get, path = "/readyz", operation_id = "getReadiness", tag = "health",
     params(ReadyQuery),
     responses((status = OK, body = ReadyView), (status = SERVICE_UNAVAILABLE, body = ReadyView)),
 )]
-pub async fn ready(State(app): State<App>, Params(query): Params<ReadyQuery>) -> Result<impl IntoResponse, Problem> {
+pub async fn ready(
+    State(app): State<App>,
+    Params(query): Params<ReadyQuery>,
+) -> Result<impl IntoResponse, Problem> {
     let node = app.node.clone();
     let status = app.read(move |_| Ok(node.status())).await?;
     let usage = app.content.usage().await;
-    let check = |name: &str, ok: bool, detail: String| CheckView { name: name.to_owned(), ok, detail };
+    let check =
+        |name: &str, ok: bool, detail: String| CheckView { name: name.to_owned(), ok, detail };
     // Consensus names its last leader until there is another.
     let leader = status.leader.filter(|_| *app.node.in_touch().borrow());
     let mut checks = vec![
-        check("leader", leader.is_some(), leader.map_or("none".to_owned(), |leader| format!("server {leader}"))),
-        check("raft", status.stopped.is_none(), status.stopped.unwrap_or_else(|| "running".to_owned())),
+        check(
+            "leader",
+            leader.is_some(),
+            leader.map_or("none".to_owned(), |leader| format!("server {leader}")),
+        ),
+        check(
+            "raft",
+            status.stopped.is_none(),
+            status.stopped.unwrap_or_else(|| "running".to_owned()),
+        ),
         check("content", usage.is_ok(), usage.map_or_else(|error| error.to_string(), free_space)),
     ];
     if let Some(peers) = app.node.peers() {
-        let state = Servers::load(&app.node.view())?.members.get(&peers.id()).map(|server| server.state);
-        checks.push(check("member", state == Some(ServerState::Voter), state.map_or("joining", ServerState::name).to_owned()));
+        let state =
+            Servers::load(&app.node.view())?.members.get(&peers.id()).map(|server| server.state);
+        checks.push(check(
+            "member",
+            state == Some(ServerState::Voter),
+            state.map_or("joining", ServerState::name).to_owned(),
+        ));
     }
     let ready = checks.iter().all(|check| check.ok);
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

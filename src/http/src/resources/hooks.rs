@@ -1,5 +1,5 @@
-//! `/hooks`: deliveries of forges, to a whole forge or to one pipeline. Anybody can send here, so nothing is parsed or proposed before the
-//! signature holds. Asks git nothing.
+//! `/hooks`: deliveries of forges, to a whole forge or to one pipeline. Anybody can send here, so
+//! nothing is parsed or proposed before the signature holds. Asks git nothing.
 
 use std::{
     borrow::Cow,
@@ -55,11 +55,24 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The most pipelines in one command.
 const PIPELINES_AT_ONCE: usize = 250;
 
-/// Takes a delivery. The answer, which forges show, says how it was understood and which pipelines now ask their repository.
-pub async fn deliver(State(app): State<App>, At(hook): At<Hook>, request: Request) -> Result<Response, Problem> {
+/// Takes a delivery. The answer, which forges show, says how it was understood and which pipelines
+/// now ask their repository.
+pub async fn deliver(
+    State(app): State<App>,
+    At(hook): At<Hook>,
+    request: Request,
+) -> Result<Response, Problem> {
     let (head, body) = request.into_parts();
-    let too_slow = |_| Problem::new(StatusCode::REQUEST_TIMEOUT, "timed_out", "the body took too long", "deliver it again");
-    let (body, place) = timeout(BODY_WITHIN, receive(body, &app.large_deliveries)).await.map_err(too_slow)??;
+    let too_slow = |_| {
+        Problem::new(
+            StatusCode::REQUEST_TIMEOUT,
+            "timed_out",
+            "the body took too long",
+            "deliver it again",
+        )
+    };
+    let (body, place) =
+        timeout(BODY_WITHIN, receive(body, &app.large_deliveries)).await.map_err(too_slow)??;
     let (mut secrets, mut is_incomplete) = open_secrets(&app, &hook).await?;
     if secrets.is_empty() && !is_incomplete {
         // The hook may have been set at another server just now.
@@ -95,13 +108,23 @@ pub async fn deliver(State(app): State<App>, At(hook): At<Hook>, request: Reques
         .into_response())
 }
 
-async fn receive(body: Body, large: &Arc<Semaphore>) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), Problem> {
+async fn receive(
+    body: Body,
+    large: &Arc<Semaphore>,
+) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), Problem> {
     let (mut chunks, mut bytes, mut place) = (body.into_data_stream(), Vec::new(), None);
     while let Some(chunk) = chunks.next().await {
-        bytes.extend_from_slice(&chunk.map_err(|_| Problem::invalid("the body was cut off", "deliver it again"))?);
+        bytes.extend_from_slice(
+            &chunk.map_err(|_| Problem::invalid("the body was cut off", "deliver it again"))?,
+        );
         if bytes.len() > BODY_BYTES_MAX {
             let detail = format!("the body exceeds {BODY_BYTES_MAX} bytes");
-            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail, "the next poll finds the push"));
+            return Err(Problem::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "too_large",
+                detail,
+                "the next poll finds the push",
+            ));
         }
         if bytes.len() > SMALL_BYTES_MAX && place.is_none() {
             place = Arc::clone(large).acquire_owned().await.ok();
@@ -111,11 +134,18 @@ async fn receive(body: Body, large: &Arc<Semaphore>) -> Result<(Vec<u8>, Option<
 }
 
 /// Opens the secrets of `hook`. Also returns whether one is missing for a reason that may pass.
-async fn open_secrets(app: &App, hook: &Hook) -> Result<(Vec<(Reach, SecretValue)>, bool), Problem> {
+async fn open_secrets(
+    app: &App,
+    hook: &Hook,
+) -> Result<(Vec<(Reach, SecretValue)>, bool), Problem> {
     let named = app.read_here(|view| Ok(secrets_of(view, hook)?))?;
     let (mut secrets, mut is_incomplete) = (Vec::new(), false);
-    let opening = named.into_iter().map(|(reach, name, purpose)| async move { (reach, app.secrets.open(&name, purpose).await) });
-    for (reach, opened) in timeout(LEADER_WITHIN, join_all(opening)).await.map_err(|_| unavailable())? {
+    let opening = named.into_iter().map(|(reach, name, purpose)| async move {
+        (reach, app.secrets.open(&name, purpose).await)
+    });
+    for (reach, opened) in
+        timeout(LEADER_WITHIN, join_all(opening)).await.map_err(|_| unavailable())?
+    {
         match opened {
             Ok(value) => secrets.push((reach, value)),
             Err(error) => {
@@ -142,8 +172,14 @@ fn read(
     if secrets.is_empty() {
         return Ok(None);
     }
-    let event = delivery::event_headers(provider).iter().copied().find_map(header).unwrap_or_default();
-    let not_json = || Problem::invalid("the payload is not JSON", "set the hook's content type to `application/json`");
+    let event =
+        delivery::event_headers(provider).iter().copied().find_map(header).unwrap_or_default();
+    let not_json = || {
+        Problem::invalid(
+            "the payload is not JSON",
+            "set the hook's content type to `application/json`",
+        )
+    };
     let delivery = delivery::parse(provider, event, &payload).ok_or_else(not_json)?;
     Ok(Some((secrets.into_iter().map(|(reach, _)| reach).collect(), delivery)))
 }
@@ -151,27 +187,46 @@ fn read(
 /// The JSON in a body, which may be a form: that is GitHub's default.
 fn payload(body: &[u8]) -> Cow<'_, [u8]> {
     let Some(encoded) = body.strip_prefix(b"payload=") else { return body.into() };
-    let spaced: Vec<u8> = encoded.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
+    let spaced: Vec<u8> =
+        encoded.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
     Cow::Owned(percent_encoding::percent_decode(&spaced).collect())
 }
 
 /// The same for a hook that does not exist, so that strangers learn no names.
 fn refuse(app: &App, head: &Parts) -> Problem {
-    let origin = head.extensions.get::<Arc<Peer>>().map(|peer| Origin { token: None, address: peer.address });
+    let origin = head
+        .extensions
+        .get::<Arc<Peer>>()
+        .map(|peer| Origin { token: None, address: peer.address });
     let sender = origin.into_iter().fold(anonymous(), Principal::with_origin);
     app.denials.record(sender, Denial::BadSignature, &line(&head.method, &head.uri));
     let hint = "give the forge the value of the secret that `swell forge ls` or `swell trigger show PIPELINE` names, and check its scope";
-    Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", "the delivery is not signed with a secret of this hook", hint)
+    Problem::new(
+        StatusCode::UNAUTHORIZED,
+        "unauthorized",
+        "the delivery is not signed with a secret of this hook",
+        hint,
+    )
 }
 
 fn unavailable() -> Problem {
     let detail = "a secret of this hook cannot be read now";
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "secret_unavailable", detail, "deliver it again, or wait for the next poll")
-        .retryable()
+    Problem::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "secret_unavailable",
+        detail,
+        "deliver it again, or wait for the next poll",
+    )
+    .retryable()
 }
 
 /// Proposes the delivery for the pipelines to which it is news, and returns them.
-async fn pass_on(app: &App, sender: &Principal, reaches: Vec<Reach>, delivery: Delivery) -> Result<Vec<PipelineName>, Problem> {
+async fn pass_on(
+    app: &App,
+    sender: &Principal,
+    reaches: Vec<Reach>,
+    delivery: Delivery,
+) -> Result<Vec<PipelineName>, Problem> {
     let pull_request = match delivery.event {
         ForgeEvent::Ignored => return Ok(Vec::new()),
         ForgeEvent::PullRequest(pull_request) => Some(pull_request),
@@ -180,7 +235,10 @@ async fn pass_on(app: &App, sender: &Principal, reaches: Vec<Reach>, delivery: D
     let pipelines = app.read_latest(move |view| Ok(concerned(view, reaches, &delivery)?)).await?;
     for some in pipelines.chunks(PIPELINES_AT_ONCE) {
         app.proposer
-            .propose(Proposal::new(TriggerAction::Deliver { pipelines: some.to_vec(), pull_request }, sender.clone()))
+            .propose(Proposal::new(
+                TriggerAction::Deliver { pipelines: some.to_vec(), pull_request },
+                sender.clone(),
+            ))
             .await?;
     }
     Ok(pipelines)

@@ -1,4 +1,5 @@
-//! `/v1/images`: the images in which builds and services run, and their layers for runners with a live attempt.
+//! `/v1/images`: the images in which builds and services run, and their layers for runners with a
+//! live attempt.
 
 use std::sync::Arc;
 
@@ -37,7 +38,8 @@ use swell_model::{
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ImageQuery {
-    /// Name for `image` in pipeline files. Default: the one that it has in the archive or the registry.
+    /// Name for `image` in pipeline files. Default: the one that it has in the archive or the
+    /// registry.
     #[param(value_type = Option<String>)]
     image: Option<ImageName>,
     /// Kind of CPU, such as `arm64`. Default: that of the server.
@@ -55,19 +57,27 @@ impl ImageQuery {
     get, path = "/v1/images", operation_id = "listImages", tag = "images",
     params(Listing), responses((status = OK, body = Page<ImageView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<ImageView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<Listing>,
+) -> Result<Json<Page<ImageView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<Digest> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|digest| key(digest.hex().as_str())));
         let (images, last) = page::collect::<_, StoredImage>(view, scan, limit, |_| true)?;
         let items = images.into_iter().map(ImageView::from).collect();
-        Ok(Json(Page { items, next: last.map(|last| last.image.digest.to_string()), as_of: view.applied() }))
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| last.image.digest.to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
 
-/// Imports the tar of an OCI layout or of `docker save`, plain or compressed with gzip or Zstandard. The name moves to the new image.
+/// Imports the tar of an OCI layout or of `docker save`, plain or compressed with gzip or
+/// Zstandard. The name moves to the new image.
 #[utoipa::path(
     post, path = "/v1/images", operation_id = "importImage", tag = "images", params(ImageQuery),
     request_body(content = String, content_type = "application/octet-stream"),
@@ -80,7 +90,12 @@ pub async fn import(
     Params(query): Params<ImageQuery>,
     body: axum::body::Body,
 ) -> Result<Json<ImageView>, Problem> {
-    let imported = transfer::import(Arc::clone(&app.content), incoming(&app, body), query.image.clone(), query.architecture());
+    let imported = transfer::import(
+        Arc::clone(&app.content),
+        incoming(&app, body),
+        query.image.clone(),
+        query.architecture(),
+    );
     let (name, image) = imported.await?;
     record(&app, caller, guards, name, image).await
 }
@@ -99,7 +114,8 @@ pub async fn pull(
     Params(query): Params<ImageQuery>,
 ) -> Result<Json<ImageView>, Problem> {
     let host = reference.as_str().split('/').next().unwrap_or_default();
-    let Some(registry) = app.options.registries.iter().find(|registry| registry.host == host) else {
+    let Some(registry) = app.options.registries.iter().find(|registry| registry.host == host)
+    else {
         let hint = "write HOST/REPOSITORY:TAG, with a host that has a `[[registry]]` in the file of each server";
         return Err(Problem::new(
             StatusCode::UNPROCESSABLE_ENTITY,
@@ -112,13 +128,21 @@ pub async fn pull(
         Some(secret) => Some(app.secrets.open(secret, Purpose::Administration).await?),
         None => None,
     };
-    let image = transfer::pull(&*app.content, registry, login, &reference, query.architecture()).await?;
+    let image =
+        transfer::pull(&*app.content, registry, login, &reference, query.architecture()).await?;
     record(&app, caller, guards, query.image.unwrap_or(reference), image).await
 }
 
-async fn record(app: &App, caller: Caller, guards: Guards, name: ImageName, image: Image) -> Result<Json<ImageView>, Problem> {
+async fn record(
+    app: &App,
+    caller: Caller,
+    guards: Guards,
+    name: ImageName,
+    image: Image,
+) -> Result<Json<ImageView>, Problem> {
     let digest = image.digest;
-    app.propose(caller, guards.and(digest), ImageAction::Import { name, image: Box::new(image) }).await?;
+    app.propose(caller, guards.and(digest), ImageAction::Import { name, image: Box::new(image) })
+        .await?;
     let stored = app.read_here(|view| Ok(find_stored(view, &digest.hex())?))?;
     Ok(Json(stored.ok_or_else(|| not_found(digest))?.into()))
 }
@@ -153,12 +177,23 @@ pub async fn layer(
     caller: Caller,
     At((build, number, image, digest, offset)): At<(BuildId, u32, Digest, Digest, u64)>,
 ) -> Result<axum::body::Body, Problem> {
-    let layers = find_for(&app, caller, (build, number), image.hex()).await?.map(|image| image.layers).unwrap_or_default();
-    let layer = layers.into_iter().find(|layer| layer.digest == digest).ok_or_else(|| not_found(image))?;
-    Ok(axum::body::Body::from_stream(app.content.get_range(digest, offset.min(layer.size)..layer.size).await?))
+    let layers = find_for(&app, caller, (build, number), image.hex())
+        .await?
+        .map(|image| image.layers)
+        .unwrap_or_default();
+    let layer =
+        layers.into_iter().find(|layer| layer.digest == digest).ok_or_else(|| not_found(image))?;
+    Ok(axum::body::Body::from_stream(
+        app.content.get_range(digest, offset.min(layer.size)..layer.size).await?,
+    ))
 }
 
-async fn find_for(app: &App, caller: Caller, attempt: AttemptKey, name: String) -> Result<Option<Image>, Problem> {
+async fn find_for(
+    app: &App,
+    caller: Caller,
+    attempt: AttemptKey,
+    name: String,
+) -> Result<Option<Image>, Problem> {
     let runner = runner_of(&caller.0)?;
     app.read_latest(move |view| {
         assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;

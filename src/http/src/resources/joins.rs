@@ -1,5 +1,6 @@
-//! `/v1/join-tokens`, `/v1/join` and `/v1/renew`: how machines get their certificates. Only a key that the connection's handshake proved
-//! is certified, and no body is read before the secret of a join token is known.
+//! `/v1/join-tokens`, `/v1/join` and `/v1/renew`: how machines get their certificates. Only a key
+//! that the connection's handshake proved is certified, and no body is read before the secret of a
+//! join token is known.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +24,9 @@ use crate::{
 use swell_api::token::TokenView;
 use swell_model::{
     cluster::Cluster,
-    identity::{Applicant, Claims, Credentials, IdentityAction, IdentityRejection, JoinAnswer, join::Join},
+    identity::{
+        Applicant, Claims, Credentials, IdentityAction, IdentityRejection, JoinAnswer, join::Join,
+    },
     ids::TokenId,
     interfaces::{Proposal, ProposeError},
     principal::{Principal, Role},
@@ -53,7 +56,8 @@ pub struct NewJoinToken {
     /// Zones that agents may name. Default: only `default`.
     #[serde(default)]
     zones: Vec<String>,
-    /// Labels that agents may have, each with its allowed values. Runners get them all, each with its one value.
+    /// Labels that agents may have, each with its allowed values. Runners get them all, each with
+    /// its one value.
     #[serde(default)]
     labels: BTreeMap<String, Vec<String>>,
     /// IP addresses of which each agent must name one. Default: the one that it connects from.
@@ -84,16 +88,23 @@ pub async fn create_token(
         uses_left: new.uses.unwrap_or(1),
         regions: BTreeSet::from_iter(new.regions),
         zones: BTreeSet::from_iter(new.zones),
-        labels: new.labels.into_iter().map(|(name, values)| (name, BTreeSet::from_iter(values))).collect(),
+        labels: new
+            .labels
+            .into_iter()
+            .map(|(name, values)| (name, BTreeSet::from_iter(values)))
+            .collect(),
         addresses: parsed("addresses", &new.addresses)?,
         environments: granted_environments(new.role, &new.environments, new.all_environments)?,
     });
     let secret = tokens::generate(new.role).map_err(Problem::internal)?;
-    let (hash, lifetime) = (tokens::hash(&secret), new.lifetime_ms.map_or(DEFAULT_LIFETIME, Millis));
-    let action = IdentityAction::CreateJoinToken { hash, role: new.role, terms, lifetime, why: new.why };
+    let (hash, lifetime) =
+        (tokens::hash(&secret), new.lifetime_ms.map_or(DEFAULT_LIFETIME, Millis));
+    let action =
+        IdentityAction::CreateJoinToken { hash, role: new.role, terms, lifetime, why: new.why };
     let outcome = app.propose(caller, guards, action).await?;
     let (_, authority) = signer(&app).await?;
-    let token = JoinToken { secret, authority: authority.hash, servers: servers(&app)?.api_addresses() };
+    let token =
+        JoinToken { secret, authority: authority.hash, servers: servers(&app)?.api_addresses() };
     created(&app, &outcome, TokenId::of(&hash), token.to_string())
 }
 
@@ -109,24 +120,38 @@ pub async fn join(
     let view = app.node.linearizable_view().await?;
     let token = token_of(&app, &sender)?;
     let join = Join { token: &token, key: key.hash, applicant: &applicant, peer: peer.address };
-    if let Err(RuleError::Rejected(rejection)) = join.check(&view, app.node.now(), Cluster::load(&view)?.clock.uptime) {
+    if let Err(RuleError::Rejected(rejection)) =
+        join.check(&view, app.node.now(), Cluster::load(&view)?.clock.uptime)
+    {
         return Err(refuse(&app, sender, rejection));
     }
-    let action =
-        IdentityAction::Join { token: token.id(), key: key.hash, applicant: Box::new(applicant.clone()), peer: peer.address };
+    let action = IdentityAction::Join {
+        token: token.id(),
+        key: key.hash,
+        applicant: Box::new(applicant.clone()),
+        peer: peer.address,
+    };
     propose(&app, sender, action).await?;
     let name = match applicant {
-        Applicant::Agent { name, .. } | Applicant::Runner { name, .. } | Applicant::Gateway { name } => name,
+        Applicant::Agent { name, .. }
+        | Applicant::Runner { name, .. }
+        | Applicant::Gateway { name } => name,
         Applicant::Server(_) => {
             let removed = Rejection::from(IdentityRejection::KeyUsed(TokenId::of(&key.hash)));
             servers(&app)?.with_key(key.hash).ok_or(removed)?.to_string()
         }
     };
-    let seal_key = app.options.identity.as_ref().filter(|_| role == Role::Server).map(|server| server.seal_key.to_hex());
+    let seal_key = app
+        .options
+        .identity
+        .as_ref()
+        .filter(|_| role == Role::Server)
+        .map(|server| server.seal_key.to_hex());
     Ok(Json(JoinAnswer { credentials: certify(&app, key, role, name).await?, seal_key }))
 }
 
-/// Certifies the key of a machine anew. The leader decides, so a server that has not heard of a revocation renews nothing.
+/// Certifies the key of a machine anew. The leader decides, so a server that has not heard of a
+/// revocation renews nothing.
 pub async fn renew(
     State(app): State<App>,
     Caller(sender): Caller,
@@ -158,7 +183,9 @@ async fn propose(app: &App, sender: Principal, action: IdentityAction) -> Result
 fn refuse(app: &App, sender: Principal, rejection: Rejection) -> Problem {
     let denial = match rejection {
         Rejection::TokenRevoked(_) => Denial::TokenRevoked,
-        Rejection::Identity(IdentityRejection::Expired(_) | IdentityRejection::FormerAuthority(_)) => Denial::TokenExpired,
+        Rejection::Identity(
+            IdentityRejection::Expired(_) | IdentityRejection::FormerAuthority(_),
+        ) => Denial::TokenExpired,
         Rejection::Identity(IdentityRejection::UsedUp(_)) => Denial::TokenUsedUp,
         Rejection::Identity(IdentityRejection::Lapsed(_)) => Denial::CertificateExpired,
         _ => Denial::Forbidden,
@@ -167,10 +194,16 @@ fn refuse(app: &App, sender: Principal, rejection: Rejection) -> Problem {
     rejection.into()
 }
 
-async fn certify(app: &App, key: &PublicKey, role: Role, name: String) -> Result<Credentials, Problem> {
+async fn certify(
+    app: &App,
+    key: &PublicKey,
+    role: Role,
+    name: String,
+) -> Result<Credentials, Problem> {
     let (server, authority) = signer(app).await?;
-    let credentials =
-        server.certify(&authority, key, &Claims { role, name, generation: server.generation }).map_err(Problem::internal)?;
+    let credentials = server
+        .certify(&authority, key, &Claims { role, name, generation: server.generation })
+        .map_err(Problem::internal)?;
     Ok(Credentials { servers: servers(app)?.api_addresses(), ..credentials })
 }
 

@@ -1,4 +1,5 @@
-//! Edits, renames and removals of resources, undeploys and drains. Each can be tried first, and answers with its effect on dependents.
+//! Edits, renames and removals of resources, undeploys and drains. Each can be tried first, and
+//! answers with its effect on dependents.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,7 +62,10 @@ impl FromRequestParts<App> for Change {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
-        let (caller, guards) = (Caller::from_request_parts(parts, app).await?, Guards::from_request_parts(parts, app).await?);
+        let (caller, guards) = (
+            Caller::from_request_parts(parts, app).await?,
+            Guards::from_request_parts(parts, app).await?,
+        );
         let Params(DryRun { dry_run }) = Params::from_request_parts(parts, app).await?;
         Ok(Self { app: app.clone(), caller, guards, is_dry_run: dry_run == Some(true) })
     }
@@ -70,7 +74,8 @@ impl FromRequestParts<App> for Change {
 impl Change {
     async fn make(self, action: Action) -> Impact {
         let Self { app, caller, guards, is_dry_run } = self;
-        let (tried, principal, if_revision) = (action.clone(), caller.0.clone(), guards.if_revision);
+        let (tried, principal, if_revision) =
+            (action.clone(), caller.0.clone(), guards.if_revision);
         let impact = app.read_latest(move |view| {
             let impact = ImpactView::new(is_dry_run, &consequences(view, &tried)?);
             if is_dry_run {
@@ -79,7 +84,8 @@ impl Change {
             Ok(impact)
         });
         let impact = impact.await?;
-        let outcome = if is_dry_run { None } else { Some(app.propose(caller, guards, action).await?) };
+        let outcome =
+            if is_dry_run { None } else { Some(app.propose(caller, guards, action).await?) };
         Ok(outcome.iter().fold(Answer::read(&app.node.view(), impact, None), Answer::after))
     }
 }
@@ -112,21 +118,30 @@ pub struct EditEnvironment {
     /// Largest first wave, such as `3` or `10%`; `100%` lifts the limit.
     #[schema(value_type = Option<String>)]
     max_first_wave: Option<Amount>,
-    /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says. Also turns shadow mode off.
+    /// Pauses a rollout whose bake had too few requests to judge, whatever the pipeline file says.
+    /// Also turns shadow mode off.
     pause_inconclusive: Option<bool>,
 }
 
-/// Changes the selector or the policy of an environment. Targets that come and go start and stop at once.
+/// Changes the selector or the policy of an environment. Targets that come and go start and stop at
+/// once.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/edit", operation_id = "editEnvironment", tag = "environments",
     params(("name" = String, Path), DryRun), request_body = EditEnvironment, responses((status = OK, body = ImpactView)),
 )]
-pub async fn edit_environment(change: Change, At(name): At<EnvironmentName>, Body(edit): Body<EditEnvironment>) -> Impact {
+pub async fn edit_environment(
+    change: Change,
+    At(name): At<EnvironmentName>,
+    Body(edit): Body<EditEnvironment>,
+) -> Impact {
     let EditEnvironment { selector, min_bake, max_first_wave, pause_inconclusive } = edit;
     change
         .make(
-            EnvironmentAction::Edit { name, edit: EnvironmentEdit { selector, min_bake, max_first_wave, pause_inconclusive } }
-                .into(),
+            EnvironmentAction::Edit {
+                name,
+                edit: EnvironmentEdit { selector, min_bake, max_first_wave, pause_inconclusive },
+            }
+            .into(),
         )
         .await
 }
@@ -136,7 +151,11 @@ pub async fn edit_environment(change: Change, At(name): At<EnvironmentName>, Bod
     post, path = "/v1/environments/{name}/rename", operation_id = "renameEnvironment", tag = "environments",
     params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
 )]
-pub async fn rename_environment(change: Change, At(name): At<EnvironmentName>, Body(rename): Body<Rename>) -> Impact {
+pub async fn rename_environment(
+    change: Change,
+    At(name): At<EnvironmentName>,
+    Body(rename): Body<Rename>,
+) -> Impact {
     change.make(EnvironmentAction::Rename { name, to: parsed(&rename.to)? }.into()).await
 }
 
@@ -160,13 +179,22 @@ pub struct Undeploy {
     why: Option<String>,
 }
 
-/// Stops a pipeline in an environment: its routes go first, then its instances. Declared data stays on the targets.
+/// Stops a pipeline in an environment: its routes go first, then its instances. Declared data stays
+/// on the targets.
 #[utoipa::path(
     post, path = "/v1/environments/{name}/undeploy", operation_id = "undeployPipeline", tag = "environments",
     params(("name" = String, Path), DryRun), request_body = Undeploy, responses((status = OK, body = ImpactView)),
 )]
-pub async fn undeploy_pipeline(change: Change, At(name): At<EnvironmentName>, Body(wanted): Body<Undeploy>) -> Impact {
-    change.make(EnvironmentAction::Undeploy { name, pipeline: wanted.pipeline, why: wanted.why }.into()).await
+pub async fn undeploy_pipeline(
+    change: Change,
+    At(name): At<EnvironmentName>,
+    Body(wanted): Body<Undeploy>,
+) -> Impact {
+    change
+        .make(
+            EnvironmentAction::Undeploy { name, pipeline: wanted.pipeline, why: wanted.why }.into(),
+        )
+        .await
 }
 
 /// New settings of a pipeline; those that are left out stay.
@@ -197,7 +225,8 @@ pub struct EditPipeline {
     /// Age up to which artifacts are kept, such as `30d`.
     #[schema(value_type = Option<String>)]
     retention_age: Option<Millis>,
-    /// Time for which builds, rollouts and releases stay in state after their end. A shorter one holds for what ends from now on.
+    /// Time for which builds, rollouts and releases stay in state after their end. A shorter one
+    /// holds for what ends from now on.
     #[schema(value_type = Option<String>)]
     retention_history: Option<Millis>,
 }
@@ -207,7 +236,11 @@ pub struct EditPipeline {
     post, path = "/v1/pipelines/{name}/edit", operation_id = "editPipeline", tag = "pipelines",
     params(("name" = String, Path), DryRun), request_body = EditPipeline, responses((status = OK, body = ImpactView)),
 )]
-pub async fn edit_pipeline(change: Change, At(name): At<PipelineName>, Body(edit): Body<EditPipeline>) -> Impact {
+pub async fn edit_pipeline(
+    change: Change,
+    At(name): At<PipelineName>,
+    Body(edit): Body<EditPipeline>,
+) -> Impact {
     let EditPipeline {
         scheduling,
         login,
@@ -225,9 +258,12 @@ pub async fn edit_pipeline(change: Change, At(name): At<PipelineName>, Body(edit
     if (source.is_some() || file.is_some()) && change.caller.0.role != Role::Admin {
         return Err(forbidden("only an admin may change the source or the file of a pipeline"));
     }
-    let access = Box::new(SourceAccessEdit { login, logout, submodule_repositories: submodule_repos });
+    let access =
+        Box::new(SourceAccessEdit { login, logout, submodule_repositories: submodule_repos });
     if *access != SourceAccessEdit::default() && change.caller.0.role != Role::Admin {
-        return Err(forbidden("only an admin may change which private repositories a pipeline reads"));
+        return Err(forbidden(
+            "only an admin may change which private repositories a pipeline reads",
+        ));
     }
     access.check()?;
     let scheduling = scheduling.unwrap_or_default();
@@ -237,7 +273,8 @@ pub async fn edit_pipeline(change: Change, At(name): At<PipelineName>, Body(edit
         ));
     }
     let hint = "write minute, hour, day, month and weekday, such as `30 2 * * MON-FRI`, and a zone such as `Europe/Berlin`";
-    let scheduling = scheduling.checked().map_err(|error| Problem::unprocessable(error.to_string(), hint))?;
+    let scheduling =
+        scheduling.checked().map_err(|error| Problem::unprocessable(error.to_string(), hint))?;
     if let Some(source) = &source {
         change.app.commits.check_source(source)?;
     }
@@ -260,11 +297,16 @@ pub async fn edit_pipeline(change: Change, At(name): At<PipelineName>, Body(edit
     post, path = "/v1/pipelines/{name}/rename", operation_id = "renamePipeline", tag = "pipelines",
     params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
 )]
-pub async fn rename_pipeline(change: Change, At(name): At<PipelineName>, Body(rename): Body<Rename>) -> Impact {
+pub async fn rename_pipeline(
+    change: Change,
+    At(name): At<PipelineName>,
+    Body(rename): Body<Rename>,
+) -> Impact {
     change.make(PipelineAction::Rename { name, to: parsed(&rename.to)? }.into()).await
 }
 
-/// Removes a pipeline that is not deployed anywhere, with its builds, rollouts, releases and artifacts.
+/// Removes a pipeline that is not deployed anywhere, with its builds, rollouts, releases and
+/// artifacts.
 #[utoipa::path(
     delete, path = "/v1/pipelines/{name}", operation_id = "removePipeline", tag = "pipelines",
     params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
@@ -286,8 +328,14 @@ pub struct EditRepository {
     post, path = "/v1/repositories/{name}/edit", operation_id = "editRepository", tag = "repositories",
     params(("name" = String, Path), DryRun), request_body = EditRepository, responses((status = OK, body = ImpactView)),
 )]
-pub async fn edit_repository(change: Change, At(name): At<RepositoryName>, Body(edit): Body<EditRepository>) -> Impact {
-    change.make(RepositoryAction::SetDefaultBranch { name, branch: edit.default_branch }.into()).await
+pub async fn edit_repository(
+    change: Change,
+    At(name): At<RepositoryName>,
+    Body(edit): Body<EditRepository>,
+) -> Impact {
+    change
+        .make(RepositoryAction::SetDefaultBranch { name, branch: edit.default_branch }.into())
+        .await
 }
 
 /// Renames a hosted repository. Its pipelines follow; clones need its new address.
@@ -295,7 +343,11 @@ pub async fn edit_repository(change: Change, At(name): At<RepositoryName>, Body(
     post, path = "/v1/repositories/{name}/rename", operation_id = "renameRepository", tag = "repositories",
     params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
 )]
-pub async fn rename_repository(change: Change, At(name): At<RepositoryName>, Body(rename): Body<Rename>) -> Impact {
+pub async fn rename_repository(
+    change: Change,
+    At(name): At<RepositoryName>,
+    Body(rename): Body<Rename>,
+) -> Impact {
     change.make(RepositoryAction::Rename { name, to: parsed(&rename.to)? }.into()).await
 }
 
@@ -308,12 +360,17 @@ pub async fn remove_repository(change: Change, At(name): At<RepositoryName>) -> 
     change.make(RepositoryAction::Remove { name }.into()).await
 }
 
-/// Takes a target out of the routes and then stops its instances, until it is uncordoned. An agent may drain its own target.
+/// Takes a target out of the routes and then stops its instances, until it is uncordoned. An agent
+/// may drain its own target.
 #[utoipa::path(
     post, path = "/v1/targets/{name}/drain", operation_id = "drainTarget", tag = "fleet",
     params(("name" = String, Path), DryRun), request_body = Why, responses((status = OK, body = ImpactView)),
 )]
-pub async fn drain_target(change: Change, At(name): At<TargetName>, Body(Why { why }): Body<Why>) -> Impact {
+pub async fn drain_target(
+    change: Change,
+    At(name): At<TargetName>,
+    Body(Why { why }): Body<Why>,
+) -> Impact {
     if change.caller.0.role == Role::Agent && change.caller.0.name != name.as_str() {
         return Err(forbidden("an agent may drain only its own target"));
     }
@@ -325,11 +382,16 @@ pub async fn drain_target(change: Change, At(name): At<TargetName>, Body(Why { w
     post, path = "/v1/targets/{name}/rename", operation_id = "renameTarget", tag = "fleet",
     params(("name" = String, Path), DryRun), request_body = Rename, responses((status = OK, body = ImpactView)),
 )]
-pub async fn rename_target(change: Change, At(name): At<TargetName>, Body(rename): Body<Rename>) -> Impact {
+pub async fn rename_target(
+    change: Change,
+    At(name): At<TargetName>,
+    Body(rename): Body<Rename>,
+) -> Impact {
     change.make(FleetAction::Rename { name, to: parsed(&rename.to)? }.into()).await
 }
 
-/// Removes a target that is drained, cordoned or lost, once its agent is stopped. An agent of its name that connects later joins as a new target.
+/// Removes a target that is drained, cordoned or lost, once its agent is stopped. An agent of its
+/// name that connects later joins as a new target.
 #[utoipa::path(
     delete, path = "/v1/targets/{name}", operation_id = "removeTarget", tag = "fleet",
     params(("name" = String, Path), DryRun), responses((status = OK, body = ImpactView)),
@@ -347,7 +409,8 @@ pub enum LeftoverKind {
     Target,
 }
 
-/// Shows what an undeploy, a drain, a rename or a removal has left to do under a name. Nothing for a name that is not known.
+/// Shows what an undeploy, a drain, a rename or a removal has left to do under a name. Nothing for
+/// a name that is not known.
 #[utoipa::path(
     get, path = "/v1/leftovers/{kind}/{name}", operation_id = "getLeftovers", tag = "cluster",
     params(("kind" = inline(LeftoverKind), Path), ("name" = String, Path)), responses((status = OK, body = LeftoversView)),
@@ -362,8 +425,12 @@ pub async fn leftovers(
         LeftoverKind::Target => Subject::Target(parsed(&name)?),
     };
     app.read(move |view| {
-        let Leftovers { stopping, unreachable, is_cleaning_up: cleaning_up } = Leftovers::of(view, &subject)?;
-        let (stopping, unreachable) = (TargetSet::of(view, &stopping, NAMED_MAX)?, TargetSet::of(view, &unreachable, NAMED_MAX)?);
+        let Leftovers { stopping, unreachable, is_cleaning_up: cleaning_up } =
+            Leftovers::of(view, &subject)?;
+        let (stopping, unreachable) = (
+            TargetSet::of(view, &stopping, NAMED_MAX)?,
+            TargetSet::of(view, &unreachable, NAMED_MAX)?,
+        );
         Ok(Json(LeftoversView { stopping, unreachable, cleaning_up }))
     })
     .await

@@ -1,4 +1,5 @@
-//! `/v1/builds/{id}/log/excerpt`: a log searched or folded on the server, so that a client need not fetch it.
+//! `/v1/builds/{id}/log/excerpt`: a log searched or folded on the server, so that a client need not
+//! fetch it.
 
 use std::time::Duration;
 
@@ -31,7 +32,8 @@ const READ_WITHIN: Duration = Duration::from_secs(20);
 /// Chunks that are searched at once: at most a megabyte from an honest runner.
 const BATCH_CHUNKS: usize = 64;
 
-/// Threads that search at a time. Requests take turns by the batch, so a long log keeps no short one waiting.
+/// Threads that search at a time. Requests take turns by the batch, so a long log keeps no short
+/// one waiting.
 static SEARCHING: Semaphore = Semaphore::const_new(2);
 
 /// Lines around an error, unless the request says.
@@ -44,7 +46,8 @@ const ERROR_CONTEXT: u32 = 5;
 pub struct ExcerptQuery {
     /// Number of the attempt. Default: the last.
     attempt: Option<u32>,
-    /// Text to find, in upper or lower case. Default: lines that look like errors, and the end of the log.
+    /// Text to find, in upper or lower case. Default: lines that look like errors, and the end of
+    /// the log.
     #[param(max_length = 200)]
     search: Option<String>,
     /// Lines before and after each match. Default: 5 around errors, none in a search.
@@ -69,14 +72,28 @@ pub async fn get(
         Problem::invalid("`search` is too long or `context` too high", hint)
     })?;
     let attempt = logs::attempt(&app, id, query.attempt).await?;
-    let (Excerpt { lines, line_count, match_count }, was_read) = read(filter, logs::so_far(&app, id, &attempt).await?).await?;
-    let view = |ExcerptLine { number, at, text, is_match }| ExcerptLineView { number, at: at.0, text, matches: is_match };
+    let (Excerpt { lines, line_count, match_count }, was_read) =
+        read(filter, logs::so_far(&app, id, &attempt).await?).await?;
+    let view = |ExcerptLine { number, at, text, is_match }| ExcerptLineView {
+        number,
+        at: at.0,
+        text,
+        matches: is_match,
+    };
     let complete = was_read && attempt.log.is_some();
-    Ok(Json(ExcerptView { lines: lines.into_iter().map(view).collect(), line_count, match_count, complete }))
+    Ok(Json(ExcerptView {
+        lines: lines.into_iter().map(view).collect(),
+        line_count,
+        match_count,
+        complete,
+    }))
 }
 
 /// The excerpt, and whether all chunks were read in time.
-async fn read(mut filter: LineFilter, chunks: BoxStream<'static, Result<LogChunk, Problem>>) -> Result<(Excerpt, bool), Problem> {
+async fn read(
+    mut filter: LineFilter,
+    chunks: BoxStream<'static, Result<LogChunk, Problem>>,
+) -> Result<(Excerpt, bool), Problem> {
     let (deadline, mut batches) = (Instant::now() + READ_WITHIN, chunks.ready_chunks(BATCH_CHUNKS));
     while Instant::now() < deadline {
         let Ok(batch) = timeout_at(deadline, batches.next()).await else { break };

@@ -1,4 +1,5 @@
-//! `/v1/builds/{id}/log/lines`: a stored log by line number, so that a client can show any part of a long one.
+//! `/v1/builds/{id}/log/lines`: a stored log by line number, so that a client can show any part of
+//! a long one.
 
 use std::sync::Arc;
 
@@ -63,7 +64,12 @@ pub async fn get(
     let attempt = logs::attempt(&app, id, query.attempt).await?;
     let digest = attempt.log.ok_or_else(|| {
         let detail = format!("attempt {} of {id} has no stored log", attempt.number);
-        Problem::new(StatusCode::CONFLICT, "no_log", detail, format!("while it runs, follow it with `swell logs {id} -f`"))
+        Problem::new(
+            StatusCode::CONFLICT,
+            "no_log",
+            detail,
+            format!("while it runs, follow it with `swell logs {id} -f`"),
+        )
     })?;
     let LogLines { line_count, first_error, mut chunks } =
         read_lines(Arc::clone(&app.content), digest, from - 1).await.map_err(logs::unreadable)?;
@@ -90,7 +96,8 @@ fn shortened(line: &str) -> String {
     if line.len() <= LINE_BYTES_MAX {
         return line.to_owned();
     }
-    cut(line, LINE_BYTES_MAX / 2) + &line[line.ceil_char_boundary(line.len() - LINE_BYTES_MAX / 2)..]
+    cut(line, LINE_BYTES_MAX / 2)
+        + &line[line.ceil_char_boundary(line.len() - LINE_BYTES_MAX / 2)..]
 }
 
 #[cfg(test)]
@@ -101,7 +108,10 @@ mod tests {
     fn long_line_keeps_its_beginning_and_its_end() {
         let short = shortened(&format!("cc {} failed", "é".repeat(8000)));
         assert!(
-            short.len() <= LINE_BYTES_MAX && short.starts_with("cc é") && short.contains("é…é") && short.ends_with("é failed")
+            short.len() <= LINE_BYTES_MAX
+                && short.starts_with("cc é")
+                && short.contains("é…é")
+                && short.ends_with("é failed")
         );
     }
 }

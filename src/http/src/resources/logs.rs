@@ -1,4 +1,5 @@
-//! `/v1/builds/{id}/log`: the log of an attempt as NDJSON, from its runner while it runs, from the content store afterwards.
+//! `/v1/builds/{id}/log`: the log of an attempt as NDJSON, from its runner while it runs, from the
+//! content store afterwards.
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
@@ -27,13 +28,16 @@ use swell_artifacts::{
     log::{LogError, line_count, read_log, without_lines},
     store::StoreError,
 };
-use swell_model::{build::Attempt, digest::Digest, ids::BuildId, interfaces::LogChunk, service_logs::LOG_TAIL_MAX};
+use swell_model::{
+    build::Attempt, digest::Digest, ids::BuildId, interfaces::LogChunk, service_logs::LOG_TAIL_MAX,
+};
 use swell_system::clock::unix_ms;
 
 /// Without `follow`, the log of a running attempt ends after this long without output.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
-/// The most bytes of the last lines of a running attempt, which are held while it is read to its end.
+/// The most bytes of the last lines of a running attempt, which are held while it is read to its
+/// end.
 const LIVE_TAIL_BYTES_MAX: usize = 2 << 20;
 
 /// Part of a log to return.
@@ -60,12 +64,18 @@ pub struct LogQuery {
     params(("id" = String, Path), LogQuery),
     responses((status = OK, body = LogLine, content_type = "application/x-ndjson")),
 )]
-pub async fn log(State(app): State<App>, At(id): At<BuildId>, Params(query): Params<LogQuery>) -> Result<Response, Problem> {
+pub async fn log(
+    State(app): State<App>,
+    At(id): At<BuildId>,
+    Params(query): Params<LogQuery>,
+) -> Result<Response, Problem> {
     let (asked, tail) = (query.attempt, checked_tail(query.tail)?);
     let attempt = attempt(&app, id, asked).await?;
     if let Some(digest) = attempt.log {
         let chunks = kept(&app, digest, query.start, tail).await?;
-        return Ok(ndjson(chunks.map(|chunk| line(&LogLine::from(chunk.map_err(io::Error::other)?)))));
+        return Ok(ndjson(
+            chunks.map(|chunk| line(&LogLine::from(chunk.map_err(io::Error::other)?))),
+        ));
     }
     let live = live(&app, id, &attempt, query.start)?;
     let chunks = stream::once(async move {
@@ -77,9 +87,10 @@ pub async fn log(State(app): State<App>, At(id): At<BuildId>, Params(query): Par
         let rest = match (query.follow, tail) {
             (true, _) => live,
             (false, Some(_)) => stream::empty().boxed(),
-            (false, None) => {
-                stream::unfold(live, |mut live| async move { Some((before_silence(&mut live).await?, live)) }).boxed()
-            }
+            (false, None) => stream::unfold(live, |mut live| async move {
+                Some((before_silence(&mut live).await?, live))
+            })
+            .boxed(),
         };
         stream::iter(last).chain(rest)
     });
@@ -93,7 +104,10 @@ pub(super) async fn so_far(
     attempt: &Attempt,
 ) -> Result<BoxStream<'static, Result<LogChunk, Problem>>, Problem> {
     if let Some(digest) = attempt.log {
-        return Ok(kept(app, digest, 0, None).await?.map(|chunk| chunk.map_err(unreadable)).boxed());
+        return Ok(kept(app, digest, 0, None)
+            .await?
+            .map(|chunk| chunk.map_err(unreadable))
+            .boxed());
     }
     let asked_at = unix_ms();
     let chunks = stream::unfold(live(app, id, attempt, 0)?, move |mut live| async move {
@@ -103,12 +117,23 @@ pub(super) async fn so_far(
 }
 
 /// The log of an attempt that has no stored one, from its runner.
-fn live(app: &App, id: BuildId, attempt: &Attempt, start: u64) -> Result<BoxStream<'static, LogChunk>, Problem> {
+fn live(
+    app: &App,
+    id: BuildId,
+    attempt: &Attempt,
+    start: u64,
+) -> Result<BoxStream<'static, LogChunk>, Problem> {
     if attempt.end.is_some() {
-        return Err(no_log(format!("the log of {id}, attempt {}, was not stored", attempt.number), "run the build again"));
+        return Err(no_log(
+            format!("the log of {id}, attempt {}, was not stored", attempt.number),
+            "run the build again",
+        ));
     }
     let Some(live) = app.logs.follow(id, attempt.number, start) else {
-        let detail = format!("runner {} has the log of {id}, and is not connected or has too many readers", attempt.runner);
+        let detail = format!(
+            "runner {} has the log of {id}, and is not connected or has too many readers",
+            attempt.runner
+        );
         return Err(no_log(detail, "retry in a moment").retryable());
     };
     Ok(live)
@@ -135,7 +160,9 @@ async fn last_lines(live: &mut BoxStream<'static, LogChunk>, count: u64) -> VecD
         let (is_present, its_lines) = (chunk.at.0 >= asked_at, line_count(&chunk));
         (lines, bytes) = (lines + its_lines, bytes + chunk.bytes());
         last.push_back((its_lines, chunk));
-        while let Some((gone, first)) = last.front().filter(|(first, _)| lines - first >= count || bytes > LIVE_TAIL_BYTES_MAX) {
+        while let Some((gone, first)) =
+            last.front().filter(|(first, _)| lines - first >= count || bytes > LIVE_TAIL_BYTES_MAX)
+        {
             (lines, bytes) = (lines - gone, bytes - first.bytes());
             last.pop_front();
         }
@@ -148,7 +175,11 @@ async fn last_lines(live: &mut BoxStream<'static, LogChunk>, count: u64) -> VecD
 }
 
 /// The attempt with the number `asked`, or the last one.
-pub(super) async fn attempt(app: &App, id: BuildId, asked: Option<u32>) -> Result<Attempt, Problem> {
+pub(super) async fn attempt(
+    app: &App,
+    id: BuildId,
+    asked: Option<u32>,
+) -> Result<Attempt, Problem> {
     let build = builds::live_or_archived(app, id).await?;
     let (has_ended, mut attempts) = (build.state.is_end(), build.attempts);
     let found = match asked {
@@ -156,7 +187,9 @@ pub(super) async fn attempt(app: &App, id: BuildId, asked: Option<u32>) -> Resul
         None => attempts.pop(),
     };
     found.ok_or_else(|| match asked {
-        Some(number) => no_log(format!("{id} has no attempt {number}"), "`swell status` lists its attempts"),
+        Some(number) => {
+            no_log(format!("{id} has no attempt {number}"), "`swell status` lists its attempts")
+        }
         None => no_attempts(id, has_ended),
     })
 }
@@ -164,8 +197,14 @@ pub(super) async fn attempt(app: &App, id: BuildId, asked: Option<u32>) -> Resul
 /// Not 404, which says that there is no such build.
 fn no_attempts(id: BuildId, has_ended: bool) -> Problem {
     let (detail, hint) = match has_ended {
-        true => (format!("{id} ended before it ran, so it has no log"), format!("`swell why {id}` shows how it ended")),
-        false => (format!("{id} has not started yet"), format!("retry later, or wait for it with `swell logs {id} -f`")),
+        true => (
+            format!("{id} ended before it ran, so it has no log"),
+            format!("`swell why {id}` shows how it ended"),
+        ),
+        false => (
+            format!("{id} has not started yet"),
+            format!("retry later, or wait for it with `swell logs {id} -f`"),
+        ),
     };
     Problem::new(StatusCode::CONFLICT, "no_log", detail, hint).retryable_if(!has_ended)
 }
@@ -200,7 +239,10 @@ pub(super) fn unreadable(error: LogError) -> Problem {
     match error {
         LogError::Store(StoreError::NotFound(_)) => {
             let detail = "the log was deleted when its build left state for the archive";
-            no_log(detail.to_owned(), "`swell pipeline edit NAME --retention-history` sets how long logs are kept")
+            no_log(
+                detail.to_owned(),
+                "`swell pipeline edit NAME --retention-history` sets how long logs are kept",
+            )
         }
         LogError::Store(error) => Problem::from(error),
         error => no_log(error.to_string(), "run the build again"),

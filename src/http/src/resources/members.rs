@@ -27,23 +27,25 @@ use swell_model::{
 /// How long an answer waits for the end of a removal.
 const REMOVED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Lists the servers after asking each how it is. Needs no leader, and takes two seconds while a server is silent.
+/// Lists the servers after asking each how it is. Needs no leader, and takes two seconds while a
+/// server is silent.
 #[utoipa::path(
     get, path = "/v1/cluster/servers", operation_id = "listClusterServers", tag = "cluster",
     responses((status = OK, body = MembersView)),
 )]
 pub async fn list(State(app): State<App>) -> Result<Json<MembersView>, Problem> {
-    let content = app.content.usage_by_server().into_iter().map(|(id, ServerUsage { store, usage })| {
-        (
-            id,
-            MemberContentView {
-                store,
-                free_bytes: usage.free_bytes,
-                level: usage.level.name().to_owned(),
-                missing_replicas: usage.missing_replicas,
-            },
-        )
-    });
+    let content =
+        app.content.usage_by_server().into_iter().map(|(id, ServerUsage { store, usage })| {
+            (
+                id,
+                MemberContentView {
+                    store,
+                    free_bytes: usage.free_bytes,
+                    level: usage.level.name().to_owned(),
+                    missing_replicas: usage.missing_replicas,
+                },
+            )
+        });
     let content = content.collect();
     Ok(Json(MembersView::of(&app.node.survey().await?, content)))
 }
@@ -104,12 +106,16 @@ pub async fn remove(
     app.propose(caller, guards, ServerAction::Remove { server, healthy, force }).await?;
     // The log no longer reaches a server that is out.
     let removed = server != app.node.id()
-        && tokio::time::timeout(REMOVED_WITHIN, until_removed(&app, server)).await.unwrap_or(Ok(false))?;
+        && tokio::time::timeout(REMOVED_WITHIN, until_removed(&app, server))
+            .await
+            .unwrap_or(Ok(false))?;
     Ok(Json(ServerRemovalView { removed }))
 }
 
 fn events_not_fetched(leaving: &ServerName) -> Problem {
-    let detail = format!("server `{leaving}` may have the only copy of earlier events: the servers that stay still fetch them");
+    let detail = format!(
+        "server `{leaving}` may have the only copy of earlier events: the servers that stay still fetch them"
+    );
     let hint = "keep all servers running and try again in a few minutes; if its disk is lost or damaged, remove it with --force";
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", detail, hint).retryable()
 }
@@ -117,13 +123,16 @@ fn events_not_fetched(leaving: &ServerName) -> Problem {
 /// A silent server hands nothing over, and may have the only copy of what the cluster needs.
 async fn check_content_is_found(app: &App, silent: &ServerName) -> Result<(), Problem> {
     let content = Arc::clone(&app.content);
-    let cause = match app.read_latest(move |view| Ok(count_missing_objects(view, &content))).await? {
+    let cause = match app.read_latest(move |view| Ok(count_missing_objects(view, &content))).await?
+    {
         Ok(0) => return Ok(()),
         Ok(count) => format!("{count} objects were not found"),
         Err(error) => error.to_string(),
     };
-    let detail = format!("server `{silent}` may have the only copy of a push or an artifact: {cause}");
-    let hint = "start it, so that its content is copied; if its disk is lost, remove it with --force";
+    let detail =
+        format!("server `{silent}` may have the only copy of a push or an artifact: {cause}");
+    let hint =
+        "start it, so that its content is copied; if its disk is lost, remove it with --force";
     Err(Problem::new(StatusCode::CONFLICT, "last_copy", detail, hint))
 }
 
@@ -170,14 +179,23 @@ pub async fn transfer(
     let healthy = app.node.survey().await?.healthy();
     let before = app.node.leadership().borrow().leader.unwrap_or_default();
     let chosen = successor(&servers, before, wanted, &healthy).map_err(Rejection::from)?;
-    let outcome = app.propose(caller, guards, ServerAction::RecordTransfer { server: chosen }).await?;
+    let outcome =
+        app.propose(caller, guards, ServerAction::RecordTransfer { server: chosen }).await?;
     // A retry completes the first transfer, which may have failed, and begins no other.
-    let leader =
-        if outcome.replayed { recorded_successor(&app, outcome.index).await?.or(wanted).unwrap_or(before) } else { chosen };
+    let leader = if outcome.replayed {
+        recorded_successor(&app, outcome.index).await?.or(wanted).unwrap_or(before)
+    } else {
+        chosen
+    };
     app.node.transfer_leadership(leader).await.map_err(|error| {
         let detail = format!("server {leader} did not take over: {error}");
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "transfer_failed", detail, "see `swell cluster status`, and try again")
-            .retryable()
+        Problem::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "transfer_failed",
+            detail,
+            "see `swell cluster status`, and try again",
+        )
+        .retryable()
     })?;
     Ok(Json(TransferView { leader }))
 }
@@ -187,7 +205,9 @@ async fn recorded_successor(app: &App, index: u64) -> Result<Option<u64>, Proble
     let events = app.node.events();
     app.read_latest(move |_| {
         let next_entry = EventSeq { index: index + 1, ordinal: 0 };
-        let found = events.by_subject(&Subject::Cluster, Some(next_entry), true, 1).map_err(Problem::internal)?;
+        let found = events
+            .by_subject(&Subject::Cluster, Some(next_entry), true, 1)
+            .map_err(Problem::internal)?;
         let event = found.first().filter(|event| event.seq.index == index);
         Ok(event.and_then(|event| event.data.get(&DataKey::Server)?.parse::<u64>().ok()))
     })
@@ -223,6 +243,9 @@ async fn latest(app: &App) -> Result<Servers, Problem> {
 }
 
 fn find(servers: &Servers, name: &ServerName) -> Result<u64, Rejection> {
-    let found = servers.members.iter().find(|(id, server)| server.info.name == *name || name.as_str().parse() == Ok(**id));
+    let found = servers
+        .members
+        .iter()
+        .find(|(id, server)| server.info.name == *name || name.as_str().parse() == Ok(**id));
     found.map(|(id, _)| *id).ok_or_else(|| ServerRejection::Unknown(name.to_string()).into())
 }

@@ -1,4 +1,5 @@
-//! `/v1/overview`: the first page of the dashboard and `swell status`, in one answer of bounded size.
+//! `/v1/overview`: the first page of the dashboard and `swell status`, in one answer of bounded
+//! size.
 
 use axum::{Json, extract::State};
 use futures::future::try_join_all;
@@ -61,13 +62,19 @@ impl OverviewQuery {
     get, path = "/v1/overview", operation_id = "getOverview", tag = "pipelines",
     params(OverviewQuery), responses((status = OK, body = OverviewView)),
 )]
-pub async fn get(State(app): State<App>, Params(mut query): Params<OverviewQuery>) -> Result<Json<OverviewView>, Problem> {
-    query.search = query.search.map(|text| text.trim().to_lowercase()).filter(|text| !text.is_empty());
+pub async fn get(
+    State(app): State<App>,
+    Params(mut query): Params<OverviewQuery>,
+) -> Result<Json<OverviewView>, Problem> {
+    query.search =
+        query.search.map(|text| text.trim().to_lowercase()).filter(|text| !text.is_empty());
     let recent = app.sessions.recent_traffic(query.pipeline.clone()).await;
     let reader = app.clone();
     let (mut overview, heads) = app.read(move |view| read(&reader, view, &query, &recent)).await?;
-    let baking =
-        heads.iter().zip(&mut overview.rollouts).filter(|(head, shown)| head.gate == Gate::Bake && shown.traffic.is_some());
+    let baking = heads
+        .iter()
+        .zip(&mut overview.rollouts)
+        .filter(|(head, shown)| head.gate == Gate::Bake && shown.traffic.is_some());
     let add_figures = async |(head, shown): (&RolloutHead, &mut RolloutView)| {
         shown.add_figures(head, rollouts::measured(&app, head).await?.as_ref());
         Ok::<_, Problem>(())
@@ -86,9 +93,12 @@ fn read(
 ) -> Result<(OverviewView, Vec<RolloutHead>), Problem> {
     let all = app.summaries.pipelines(view, &app.waits)?;
     let (names, next) = page_of_names(view, query, &all.names)?;
-    let is_listed =
-        |item: &&AttentionView| query.matches(&item.pipeline) && item.kind.is_current(item.at.map(Timestamp), app.node.now());
-    let attention = AttentionView::merge_unreachable(all.attention.iter().filter(is_listed).cloned());
+    let is_listed = |item: &&AttentionView| {
+        query.matches(&item.pipeline)
+            && item.kind.is_current(item.at.map(Timestamp), app.node.now())
+    };
+    let attention =
+        AttentionView::merge_unreachable(all.attention.iter().filter(is_listed).cloned());
 
     let (mut open_rollouts, mut open_builds) = (Vec::new(), Vec::new());
     view.for_each(Scan::all(), |open: OpenRollout| {
@@ -98,14 +108,21 @@ fn read(
         open_builds.extend(query.matches(open.pipeline.as_str()).then_some(open.build.0))
     })?;
     open_rollouts.sort();
-    let heads = open_rollouts.iter().rev().take(LISTED_MAX).filter_map(|id| view.get(&key(id.0)).transpose());
+    let heads = open_rollouts
+        .iter()
+        .rev()
+        .take(LISTED_MAX)
+        .filter_map(|id| view.get(&key(id.0)).transpose());
     let heads: Vec<RolloutHead> = heads.collect::<Result<_, _>>()?;
-    let rollouts = heads.iter().map(|head| rollouts::listed(view, &app.waits, &Rollout::without_targets(view, head.clone())?));
+    let rollouts = heads.iter().map(|head| {
+        rollouts::listed(view, &app.waits, &Rollout::without_targets(view, head.clone())?)
+    });
 
     let connected = connected(view)?;
     let mut pipelines = Vec::new();
     for name in names {
-        let newest: Vec<BuildByPipeline> = view.scan(&Scan::prefix(key(name.as_str())).backwards(), 1)?;
+        let newest: Vec<BuildByPipeline> =
+            view.scan(&Scan::prefix(key(name.as_str())).backwards(), 1)?;
         let mut deployments = Vec::new();
         for deployment in deployments_of(view, &name)? {
             let mut shown = DeploymentView::new(view, deployment, &connected, recent)?;
@@ -123,8 +140,15 @@ fn read(
         rollouts: rollouts.collect::<Result<_, _>>()?,
         build_count: open_builds.len(),
         builds: builds(app, view, open_builds.into_iter().rev().take(LISTED_MAX))?,
-        environments: environments.map(|environment| EnvironmentView::new(view, environment, 0)).collect::<Result<_, _>>()?,
-        pipeline_count: all.names.iter().filter(|name| query.matches(name.as_str())).count().max(pipelines.len()),
+        environments: environments
+            .map(|environment| EnvironmentView::new(view, environment, 0))
+            .collect::<Result<_, _>>()?,
+        pipeline_count: all
+            .names
+            .iter()
+            .filter(|name| query.matches(name.as_str()))
+            .count()
+            .max(pipelines.len()),
         pipelines,
         next: next.map(|name| name.to_string()),
         targets: Cluster::load(view)?.target_count,
@@ -134,7 +158,8 @@ fn read(
     Ok((overview, heads))
 }
 
-/// The names on the page, and the last one if more follow. Only a search relies on `known`, which may lack the newest pipelines.
+/// The names on the page, and the last one if more follow. Only a search relies on `known`, which
+/// may lack the newest pipelines.
 fn page_of_names(
     view: &View,
     query: &OverviewQuery,
@@ -143,10 +168,17 @@ fn page_of_names(
     let (limit, after) = (page::limit(query.limit)?, page::cursor::<PipelineName>(&query.cursor)?);
     let mut names: Vec<PipelineName> = match (&query.pipeline, &query.search) {
         (None, Some(_)) => known.to_vec(),
-        (Some(name), _) => view.get::<Pipeline>(&key(name.as_str()))?.map(|pipeline| pipeline.name).into_iter().collect(),
+        (Some(name), _) => view
+            .get::<Pipeline>(&key(name.as_str()))?
+            .map(|pipeline| pipeline.name)
+            .into_iter()
+            .collect(),
         (None, None) => {
             let scan = page::scan(Key::all(), after.as_ref().map(|name| key(name.as_str())));
-            view.scan::<Pipeline>(&scan, limit + 1)?.into_iter().map(|pipeline| pipeline.name).collect()
+            view.scan::<Pipeline>(&scan, limit + 1)?
+                .into_iter()
+                .map(|pipeline| pipeline.name)
+                .collect()
         }
     };
     names.retain(|name| query.matches(name.as_str()) && Some(name) > after.as_ref());
@@ -155,8 +187,14 @@ fn page_of_names(
     Ok((names, next))
 }
 
-fn builds(app: &App, view: &View, numbers: impl Iterator<Item = u64>) -> Result<Vec<BuildView>, Problem> {
-    let builds: Vec<Build> = numbers.filter_map(|number| view.get(&key(number)).transpose()).collect::<Result<_, _>>()?;
+fn builds(
+    app: &App,
+    view: &View,
+    numbers: impl Iterator<Item = u64>,
+) -> Result<Vec<BuildView>, Problem> {
+    let builds: Vec<Build> = numbers
+        .filter_map(|number| view.get(&key(number)).transpose())
+        .collect::<Result<_, _>>()?;
     let mut waits = app.waits.of_builds(view, &builds)?;
     Ok(builds.iter().map(|build| BuildView::brief(build, waits.remove(&build.id))).collect())
 }

@@ -31,14 +31,21 @@ use swell_model::{
     params(Listing),
     responses((status = OK, body = Page<PipelineView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<PipelineView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<Listing>,
+) -> Result<Json<Page<PipelineView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<PipelineName> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
         let (pipelines, last) = page::collect::<_, Pipeline>(view, scan, limit, |_| true)?;
         let items = pipelines.into_iter().map(PipelineView::from).collect();
-        Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| last.name.to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -49,17 +56,27 @@ pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Res
     params(("name" = String, Path)),
     responses((status = OK, body = PipelineView)),
 )]
-pub async fn get(State(app): State<App>, At(name): At<PipelineName>) -> Result<Answer<PipelineView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(name): At<PipelineName>,
+) -> Result<Answer<PipelineView>, Problem> {
     shown(&app, name)
 }
 
 fn shown(app: &App, name: PipelineName) -> Result<Answer<PipelineView>, Problem> {
     app.read_here(|view| {
-        let pipeline: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
+        let pipeline: Pipeline =
+            existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
         let revision = pipeline.revision;
         let skipped_pushes = skipped_pushes(view, &pipeline)?;
-        let failure = view.get::<ActorFailure>(&actor_failure_key(&Subject::Pipeline(name.clone())))?.map(|failure| failure.why);
-        Ok(Answer::read(view, PipelineView { skipped_pushes, failure, ..pipeline.into() }, Some(revision)))
+        let failure = view
+            .get::<ActorFailure>(&actor_failure_key(&Subject::Pipeline(name.clone())))?
+            .map(|failure| failure.why);
+        Ok(Answer::read(
+            view,
+            PipelineView { skipped_pushes, failure, ..pipeline.into() },
+            Some(revision),
+        ))
     })
 }
 
@@ -87,8 +104,8 @@ pub struct CreatePipeline {
     /// Age up to which artifacts are kept, such as `30d`.
     #[schema(value_type = Option<String>)]
     retention_age: Option<Millis>,
-    /// How long builds with their logs, rollouts and releases stay in state after their end. Then logs are deleted, and the others are read
-    /// from the archive. Default: `30d`.
+    /// How long builds with their logs, rollouts and releases stay in state after their end. Then
+    /// logs are deleted, and the others are read from the archive. Default: `30d`.
     #[schema(value_type = Option<String>)]
     retention_history: Option<Millis>,
 }
@@ -117,8 +134,16 @@ pub async fn create(
     guards: Guards,
     Body(wanted): Body<CreatePipeline>,
 ) -> Result<Answer<PipelineView>, Problem> {
-    let CreatePipeline { name, source, file, concurrency, supersede, retention_releases, retention_age, retention_history } =
-        wanted;
+    let CreatePipeline {
+        name,
+        source,
+        file,
+        concurrency,
+        supersede,
+        retention_releases,
+        retention_age,
+        retention_history,
+    } = wanted;
     app.commits.check_source(&source)?;
     let default = Retention::default();
     let retention = Retention {
@@ -126,7 +151,14 @@ pub async fn create(
         age: retention_age.unwrap_or(default.age),
         history: retention_history.unwrap_or(default.history),
     };
-    let action = PipelineAction::Create { name: name.clone(), source, file, concurrency, supersede, retention };
+    let action = PipelineAction::Create {
+        name: name.clone(),
+        source,
+        file,
+        concurrency,
+        supersede,
+        retention,
+    };
     let outcome = app.propose(caller, guards, action).await?;
     let location = format!("/v1/pipelines/{name}");
     Ok(shown(&app, name)?.after(&outcome).created(location))

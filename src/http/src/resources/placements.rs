@@ -23,7 +23,8 @@ use swell_model::{
     units::Timestamp,
 };
 
-/// Sizes of the reads of one pipeline's rollouts. Most questions are about the last days, and the first read answers them.
+/// Sizes of the reads of one pipeline's rollouts. Most questions are about the last days, and the
+/// first read answers them.
 const READS: [usize; 11] = [20, 500, 500, 500, 500, 500, 500, 500, 500, 500, 500];
 
 /// The time and the pipelines that are asked about.
@@ -43,27 +44,47 @@ pub struct PlacementQuery {
     limit: Option<usize>,
 }
 
-/// Lists what ran where at a time, by pipeline and environment. Reads up to 5,000 rollouts of each pipeline, also from the archive.
-/// Pipelines that were removed since are missing, and an environment is missing if no rollout had begun there.
+/// Lists what ran where at a time, by pipeline and environment. Reads up to 5,000 rollouts of each
+/// pipeline, also from the archive. Pipelines that were removed since are missing, and an
+/// environment is missing if no rollout had begun there.
 #[utoipa::path(
     get, path = "/v1/placements", operation_id = "listPlacements", tag = "rollouts",
     params(PlacementQuery), responses((status = OK, body = Page<PlacementView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<PlacementQuery>) -> Result<Json<Page<PlacementView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<PlacementQuery>,
+) -> Result<Json<Page<PlacementView>>, Problem> {
     let (limit, after) = (page::limit(query.limit)?, page::cursor::<PipelineName>(&query.cursor)?);
     let read = app.read(move |view| match query.pipeline {
-        Some(name) => Ok((vec![existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?], None)),
-        None => page::collect::<_, Pipeline>(view, page::scan(Key::all(), after.map(|name| key(name.as_str()))), limit, |_| true),
+        Some(name) => Ok((
+            vec![existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?],
+            None,
+        )),
+        None => page::collect::<_, Pipeline>(
+            view,
+            page::scan(Key::all(), after.map(|name| key(name.as_str()))),
+            limit,
+            |_| true,
+        ),
     });
     let (pipelines, last) = read.await?;
     let mut items = Vec::new();
     for pipeline in pipelines.into_iter().filter(|pipeline| pipeline.created_at.0 <= query.at) {
         items.extend(of_pipeline(&app, pipeline.name, Timestamp(query.at)).await?);
     }
-    Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: app.node.view().applied() }))
+    Ok(Json(Page {
+        items,
+        next: last.map(|last| last.name.to_string()),
+        as_of: app.node.view().applied(),
+    }))
 }
 
-async fn of_pipeline(app: &App, pipeline: PipelineName, at: Timestamp) -> Result<Vec<PlacementView>, Problem> {
+async fn of_pipeline(
+    app: &App,
+    pipeline: PipelineName,
+    at: Timestamp,
+) -> Result<Vec<PlacementView>, Problem> {
     let deployments = app.read_here(|view| Ok(deployments_of(view, &pipeline)?))?;
     let mut by_environment: BTreeMap<EnvironmentName, Vec<Rollout>> =
         deployments.iter().map(|deployment| (deployment.environment.clone(), Vec::new())).collect();
@@ -75,13 +96,16 @@ async fn of_pipeline(app: &App, pipeline: PipelineName, at: Timestamp) -> Result
             by_environment.entry(rollout.environment.clone()).or_default().push(rollout);
         }
         before = part.more_below.map(RolloutId);
-        if before.is_none() || by_environment.values().all(|rollouts| rollouts.iter().any(had_begun)) {
+        if before.is_none()
+            || by_environment.values().all(|rollouts| rollouts.iter().any(had_begun))
+        {
             break;
         }
     }
     let placement = |(environment, rollouts): (&EnvironmentName, &Vec<Rollout>)| {
         let present = deployments.iter().find(|deployment| deployment.environment == *environment);
-        let placement = placement_at(rollouts, present.and_then(|deployment| deployment.stable.as_ref()), at)?;
+        let placement =
+            placement_at(rollouts, present.and_then(|deployment| deployment.stable.as_ref()), at)?;
         Some(PlacementView::new(&pipeline, environment, placement))
     };
     Ok(by_environment.iter().filter_map(placement).collect())

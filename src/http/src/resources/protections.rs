@@ -1,4 +1,5 @@
-//! The protection of environments: their demands, freeze windows and holds, and what lets a rollout in.
+//! The protection of environments: their demands, freeze windows and holds, and what lets a rollout
+//! in.
 
 use axum::extract::State;
 use serde::Deserialize;
@@ -45,7 +46,13 @@ pub async fn protect(
         }
     };
     let protection = Protection { branches, promotion, approvals, approvers, operators };
-    let outcome = app.propose(caller, guards, ProtectionAction::Protect { environment: name.clone(), protection }).await?;
+    let outcome = app
+        .propose(
+            caller,
+            guards,
+            ProtectionAction::Protect { environment: name.clone(), protection },
+        )
+        .await?;
     changed(&app, &name, &outcome)
 }
 
@@ -55,7 +62,8 @@ pub async fn protect(
 pub struct AddWindow {
     /// Its name, such as `weekend`. It replaces a window of the same name.
     name: String,
-    /// A local date and time such as `2027-12-24T12:00`, or a cron expression such as `0 18 * * FRI`.
+    /// A local date and time such as `2027-12-24T12:00`, or a cron expression such as
+    /// `0 18 * * FRI`.
     from: String,
     /// Its end, of the same kind as `from`.
     until: String,
@@ -79,11 +87,17 @@ pub async fn add_window(
 ) -> Result<Answer<EnvironmentView>, Problem> {
     let (time_zone, now) = (time_zone.unwrap_or_else(|| "UTC".to_owned()), app.node.now());
     let hint = "write two local times such as 2027-12-24T12:00, or two cron expressions such as \"0 18 * * FRI\"";
-    let (begins, ends) =
-        window_at(&from, &until, &time_zone, now.0).map_err(|error| Problem::unprocessable(error.to_string(), hint))?;
+    let (begins, ends) = window_at(&from, &until, &time_zone, now.0)
+        .map_err(|error| Problem::unprocessable(error.to_string(), hint))?;
     let period = Period { from: Timestamp(begins), until: Timestamp(ends) };
     let window = FreezeWindow { name, from, until, time_zone, period, is_open: period.from <= now };
-    let outcome = app.propose(caller, guards, ProtectionAction::AddWindow { environment: environment.clone(), window }).await?;
+    let outcome = app
+        .propose(
+            caller,
+            guards,
+            ProtectionAction::AddWindow { environment: environment.clone(), window },
+        )
+        .await?;
     changed(&app, &environment, &outcome)
 }
 
@@ -99,7 +113,13 @@ pub async fn remove_window(
     guards: Guards,
     At((environment, name)): At<(EnvironmentName, String)>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let outcome = app.propose(caller, guards, ProtectionAction::RemoveWindow { environment: environment.clone(), name }).await?;
+    let outcome = app
+        .propose(
+            caller,
+            guards,
+            ProtectionAction::RemoveWindow { environment: environment.clone(), name },
+        )
+        .await?;
     changed(&app, &environment, &outcome)
 }
 
@@ -117,7 +137,13 @@ pub async fn hold(
     At((name, pipeline)): At<(EnvironmentName, PipelineName)>,
     Body(Why { why }): Body<Why>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let outcome = app.propose(caller, guards, ProtectionAction::Hold { environment: name.clone(), pipeline, why }).await?;
+    let outcome = app
+        .propose(
+            caller,
+            guards,
+            ProtectionAction::Hold { environment: name.clone(), pipeline, why },
+        )
+        .await?;
     changed(&app, &name, &outcome)
 }
 
@@ -133,11 +159,14 @@ pub async fn lift_hold(
     guards: Guards,
     At((name, pipeline)): At<(EnvironmentName, PipelineName)>,
 ) -> Result<Answer<EnvironmentView>, Problem> {
-    let outcome = app.propose(caller, guards, ProtectionAction::LiftHold { environment: name.clone(), pipeline }).await?;
+    let outcome = app
+        .propose(caller, guards, ProtectionAction::LiftHold { environment: name.clone(), pipeline })
+        .await?;
     changed(&app, &name, &outcome)
 }
 
-/// Approves a rollout that waits for approval. Nobody approves a release that they pushed or asked for.
+/// Approves a rollout that waits for approval. Nobody approves a release that they pushed or asked
+/// for.
 #[utoipa::path(
     post, path = "/v1/rollouts/{id}/approve", operation_id = "approveRollout", tag = "rollouts",
     params(("id" = String, Path)),
@@ -168,5 +197,12 @@ pub async fn override_freeze(
     At(id): At<RolloutId>,
     Body(Why { why }): Body<Why>,
 ) -> Result<Answer<RolloutView>, Problem> {
-    act(&app, caller, guards, id, ProtectionAction::OverrideFreeze { rollout: id, why: why.unwrap_or_default() }).await
+    act(
+        &app,
+        caller,
+        guards,
+        id,
+        ProtectionAction::OverrideFreeze { rollout: id, why: why.unwrap_or_default() },
+    )
+    .await
 }

@@ -1,4 +1,5 @@
-//! The signed provenance of releases, and the key that verifies it. Servers write and sign it; runners have no key.
+//! The signed provenance of releases, and the key that verifies it. Servers write and sign it;
+//! runners have no key.
 
 use axum::{Json, extract::State};
 use hyper::StatusCode;
@@ -32,7 +33,14 @@ use swell_system::clock::unix_ms;
     responses((status = OK, body = SigningKeyView)),
 )]
 pub async fn public_key(State(app): State<App>) -> Result<Json<SigningKeyView>, Problem> {
-    let missing = || Problem::new(StatusCode::NOT_FOUND, "not_found", "this server has no seal key", "use another server");
+    let missing = || {
+        Problem::new(
+            StatusCode::NOT_FOUND,
+            "not_found",
+            "this server has no seal key",
+            "use another server",
+        )
+    };
     let signer = signing_key(&app)?.ok_or_else(missing)?;
     Ok(Json(SigningKeyView { id: signer.id().to_string(), public_key: signer.public_pem() }))
 }
@@ -45,19 +53,38 @@ pub async fn public_key(State(app): State<App>) -> Result<Json<SigningKeyView>, 
 pub async fn get(State(app): State<App>, At(id): At<ReleaseId>) -> Result<Json<Value>, Problem> {
     let digest = app.read_here(|view| releases::of(view, &id))?.provenance.ok_or_else(|| {
         let detail = format!("{id} has no provenance: its artifact was built elsewhere");
-        Problem::new(StatusCode::NOT_FOUND, "no_provenance", detail, "build its commit here with `swell build --again`")
+        Problem::new(
+            StatusCode::NOT_FOUND,
+            "no_provenance",
+            detail,
+            "build its commit here with `swell build --again`",
+        )
     })?;
-    serde_json::from_slice(&read_small(&*app.content, digest, ENVELOPE_BYTES_MAX).await?).map(Json).map_err(Problem::internal)
+    serde_json::from_slice(&read_small(&*app.content, digest, ENVELOPE_BYTES_MAX).await?)
+        .map(Json)
+        .map_err(Problem::internal)
 }
 
-/// Signs and stores the provenance of the live attempt of `build`, which ran the pipeline file `file`. Never for a fork's commit.
-pub(super) async fn store(app: &App, build: &Build, manifest: &Manifest, file: &str) -> Result<Option<Digest>, Problem> {
-    let (Some(signer), Some(attempt), false) = (signing_key(app)?, build.live_attempt(), build.is_of_fork()) else {
+/// Signs and stores the provenance of the live attempt of `build`, which ran the pipeline file
+/// `file`. Never for a fork's commit.
+pub(super) async fn store(
+    app: &App,
+    build: &Build,
+    manifest: &Manifest,
+    file: &str,
+) -> Result<Option<Digest>, Problem> {
+    let (Some(signer), Some(attempt), false) =
+        (signing_key(app)?, build.live_attempt(), build.is_of_fork())
+    else {
         return Ok(None);
     };
     let name = &build.pipeline;
-    let pipeline: Pipeline = app.read_here(|view| existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone())))?;
-    let time = |ms: u64| jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default().to_string();
+    let pipeline: Pipeline = app.read_here(|view| {
+        existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))
+    })?;
+    let time = |ms: u64| {
+        jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default().to_string()
+    };
     let provenance = Provenance {
         artifact: manifest.digest,
         pipeline: &pipeline,
@@ -73,5 +100,10 @@ pub(super) async fn store(app: &App, build: &Build, manifest: &Manifest, file: &
 }
 
 fn signing_key(app: &App) -> Result<Option<SigningKey>, Problem> {
-    app.options.identity.as_ref().map(|server| SigningKey::of(&server.seal_key)).transpose().map_err(Problem::internal)
+    app.options
+        .identity
+        .as_ref()
+        .map(|server| SigningKey::of(&server.seal_key))
+        .transpose()
+        .map_err(Problem::internal)
 }

@@ -44,7 +44,8 @@ pub struct CreateReconfiguration {
     why: Option<String>,
 }
 
-/// Makes a release of the artifact that an environment runs, with other run-time settings, and starts its rollout.
+/// Makes a release of the artifact that an environment runs, with other run-time settings, and
+/// starts its rollout.
 #[utoipa::path(
     post, path = "/v1/reconfigurations", operation_id = "createReconfiguration", tag = "rollouts",
     request_body = CreateReconfiguration,
@@ -65,7 +66,8 @@ pub async fn create(
 
 fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, Problem> {
     let CreateReconfiguration { pipeline, environment, file, variables, why } = wanted;
-    let _: Pipeline = existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
+    let _: Pipeline =
+        existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
     rollouts::check_unfrozen(view, &environment, "try again later")?;
     let deployment: Option<Deployment> = view.get(&deployment_key(&environment, &pipeline))?;
     let Some(release) = deployment.and_then(|deployment| deployment.stable) else {
@@ -78,7 +80,9 @@ fn action(view: &View, wanted: CreateReconfiguration) -> Result<RolloutAction, P
     };
     if !variables.is_empty() {
         file = file.with_variables(&environment, variables).map_err(|found| {
-            let hint = found.help.unwrap_or_else(|| format!("`swell status {release} --json` shows the present settings"));
+            let hint = found.help.unwrap_or_else(|| {
+                format!("`swell status {release} --json` shows the present settings")
+            });
             Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_file", found.message, hint)
         })?;
     }

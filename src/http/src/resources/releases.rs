@@ -43,13 +43,17 @@ pub struct ReleaseFilter {
     limit: Option<usize>,
 }
 
-/// Lists releases, newest first within each pipeline, without pipeline files. Goes on into the archive.
+/// Lists releases, newest first within each pipeline, without pipeline files. Goes on into the
+/// archive.
 #[utoipa::path(
     get, path = "/v1/releases", operation_id = "listReleases", tag = "releases",
     params(ReleaseFilter),
     responses((status = OK, body = Page<ReleaseView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<ReleaseFilter>) -> Result<Json<Page<ReleaseView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<ReleaseFilter>,
+) -> Result<Json<Page<ReleaseView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let before: Option<ReleaseId> = page::cursor(&query.cursor)?;
     let order = match &query.pipeline {
@@ -57,7 +61,9 @@ pub async fn list(State(app): State<App>, Params(query): Params<ReleaseFilter>) 
             let before = before.as_ref().map_or(u64::MAX, |id| id.number);
             Order::Number { pipeline: Some(pipeline.clone()), before }
         }
-        None => Order::PipelineAndNumber { before: before.clone().map(|id| (id.pipeline, id.number)) },
+        None => {
+            Order::PipelineAndNumber { before: before.clone().map(|id| (id.pipeline, id.number)) }
+        }
     };
     let live = app.read(move |view| {
         let prefix = query.pipeline.map_or_else(Key::all, |pipeline| key(pipeline.as_str()));
@@ -69,9 +75,12 @@ pub async fn list(State(app): State<App>, Params(query): Params<ReleaseFilter>) 
     let (live, has_archive) = live.await?;
     let part = if has_archive && !is_gapless(&live, &order) {
         let read = archive::page::<Release>(&app, ArchiveKind::Releases, &order, limit).await?;
-        let read = archive::until_former_pipeline(&app, &order, read, |release| release.created_at)?;
+        let read =
+            archive::until_former_pipeline(&app, &order, read, |release| release.created_at)?;
         let more_below = read.more_after.map(|(pipeline, number)| ReleaseId { pipeline, number });
-        archive::merge(live, Part { items: read.records, more_below }, limit, |release| release.id.clone())
+        archive::merge(live, Part { items: read.records, more_below }, limit, |release| {
+            release.id.clone()
+        })
     } else {
         live
     };
@@ -83,10 +92,12 @@ pub async fn list(State(app): State<App>, Params(query): Params<ReleaseFilter>) 
     .await
 }
 
-/// Whether state has every number of a page of one pipeline, so that the archive adds nothing. A release that is in use stays in state when
-/// younger ones leave; the newest always stays.
+/// Whether state has every number of a page of one pipeline, so that the archive adds nothing. A
+/// release that is in use stays in state when younger ones leave; the newest always stays.
 fn is_gapless(live: &Part<Release, ReleaseId>, order: &Order) -> bool {
-    let (Order::Number { before, .. }, Some(first), Some(last)) = (order, live.items.first(), &live.more_below) else {
+    let (Order::Number { before, .. }, Some(first), Some(last)) =
+        (order, live.items.first(), &live.more_below)
+    else {
         return false;
     };
     let end = if *before == u64::MAX { first.id.number + 1 } else { *before };
@@ -99,7 +110,10 @@ fn is_gapless(live: &Part<Release, ReleaseId>, order: &Order) -> bool {
     params(("id" = String, Path)),
     responses((status = OK, body = ReleaseView)),
 )]
-pub async fn get(State(app): State<App>, At(id): At<ReleaseId>) -> Result<Answer<ReleaseView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(id): At<ReleaseId>,
+) -> Result<Answer<ReleaseView>, Problem> {
     let release = live_or_archived(&app, id).await?;
     app.read(move |view| Ok(Answer::read(view, ReleaseView::full(release), None))).await
 }
@@ -107,7 +121,9 @@ pub async fn get(State(app): State<App>, At(id): At<ReleaseId>) -> Result<Answer
 /// The release `id` from state, else from the archive, or the problem that it does not exist.
 pub async fn live_or_archived(app: &App, id: ReleaseId) -> Result<Release, Problem> {
     let wanted = id.clone();
-    if let Some(release) = app.read(move |view| Ok(view.get::<Release>(&release_key(&wanted))?)).await? {
+    if let Some(release) =
+        app.read(move |view| Ok(view.get::<Release>(&release_key(&wanted))?)).await?
+    {
         return Ok(release);
     }
     let archived = archive::find(app, ArchiveKind::Releases, Some(&id.pipeline), id.number).await?;
@@ -120,9 +136,14 @@ pub fn of(view: &View, id: &ReleaseId) -> Result<Release, Problem> {
 }
 
 /// The release `wanted`, which must belong to the pipeline, else the newest of its default branch.
-pub fn chosen(view: &View, pipeline: &PipelineName, wanted: Option<ReleaseId>) -> Result<ReleaseId, Problem> {
+pub fn chosen(
+    view: &View,
+    pipeline: &PipelineName,
+    wanted: Option<ReleaseId>,
+) -> Result<ReleaseId, Problem> {
     // A mistyped pipeline is reported as such, not as one without releases.
-    let record: Pipeline = existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
+    let record: Pipeline =
+        existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
     match wanted {
         Some(wanted) if wanted.pipeline != *pipeline => Err(Problem::unprocessable(
             format!("{wanted} is not a release of {pipeline}"),
@@ -131,16 +152,24 @@ pub fn chosen(view: &View, pipeline: &PipelineName, wanted: Option<ReleaseId>) -
         Some(wanted) => Ok(wanted),
         None => match default_release(view, &record)? {
             Some(release) => Ok(release.id),
-            None => Err(no_default(pipeline, view.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?.pop())),
+            None => Err(no_default(
+                pipeline,
+                view.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?.pop(),
+            )),
         },
     }
 }
 
 fn no_default(pipeline: &PipelineName, newest: Option<Release>) -> Problem {
     let (detail, hint) = match newest {
-        None => (format!("pipeline {pipeline} has no release"), format!("build one with `swell build {pipeline}`")),
+        None => (
+            format!("pipeline {pipeline} has no release"),
+            format!("build one with `swell build {pipeline}`"),
+        ),
         Some(Release { id, git_ref, .. }) => (
-            format!("pipeline {pipeline} has no release of its default branch; the newest, {id}, is of {git_ref}"),
+            format!(
+                "pipeline {pipeline} has no release of its default branch; the newest, {id}, is of {git_ref}"
+            ),
             format!("merge it, or name it with --release {id}"),
         ),
     };
@@ -150,7 +179,13 @@ fn no_default(pipeline: &PipelineName, newest: Option<Release>) -> Problem {
 /// Parses the pipeline file of a release that is not built here.
 pub fn parse_file(text: &str) -> Result<PipelineFile, Problem> {
     PipelineFile::parse(text).map_err(|found| {
-        let detail = format!("the pipeline file is invalid:\n{}", render_all(&found, "swell.toml", text));
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_file", detail, "`swell validate` checks it offline")
+        let detail =
+            format!("the pipeline file is invalid:\n{}", render_all(&found, "swell.toml", text));
+        Problem::new(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "invalid_file",
+            detail,
+            "`swell validate` checks it offline",
+        )
     })
 }

@@ -29,14 +29,24 @@ const REFS_SHOWN_MAX: usize = 1000;
     params(Listing),
     responses((status = OK, body = Page<RepositoryView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<RepositoryView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<Listing>,
+) -> Result<Json<Page<RepositoryView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<RepositoryName> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
         let (repositories, last) = page::collect::<_, Repository>(view, scan, limit, |_| true)?;
-        let items = repositories.into_iter().map(|repository| RepositoryView::new(repository, Vec::new())).collect();
-        Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
+        let items = repositories
+            .into_iter()
+            .map(|repository| RepositoryView::new(repository, Vec::new()))
+            .collect();
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| last.name.to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -47,13 +57,17 @@ pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Res
     params(("name" = String, Path)),
     responses((status = OK, body = RepositoryView)),
 )]
-pub async fn get(State(app): State<App>, At(name): At<RepositoryName>) -> Result<Answer<RepositoryView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(name): At<RepositoryName>,
+) -> Result<Answer<RepositoryView>, Problem> {
     shown(&app, name).await
 }
 
 async fn shown(app: &App, name: RepositoryName) -> Result<Answer<RepositoryView>, Problem> {
     app.read(move |view| {
-        let repository: Repository = existing(view, &key(name.as_str()), || Subject::Repository(name.clone()))?;
+        let repository: Repository =
+            existing(view, &key(name.as_str()), || Subject::Repository(name.clone()))?;
         let refs: Vec<Ref> = view.scan(&Scan::prefix(key(name.as_str())), REFS_SHOWN_MAX)?;
         Ok(Answer::read(view, RepositoryView::new(repository, refs), None))
     })
@@ -136,7 +150,9 @@ pub async fn create(
     Body(wanted): Body<CreateRepository>,
 ) -> Result<Answer<RepositoryView>, Problem> {
     let CreateRepository { name, default_branch } = wanted;
-    let outcome = app.propose(caller, guards, RepositoryAction::Create { name: name.clone(), default_branch }).await?;
+    let outcome = app
+        .propose(caller, guards, RepositoryAction::Create { name: name.clone(), default_branch })
+        .await?;
     let location = format!("/v1/repositories/{name}");
     Ok(shown(&app, name).await?.after(&outcome).created(location))
 }

@@ -35,7 +35,8 @@ pub struct CreateRestart {
     why: Option<String>,
 }
 
-/// Begins to replace the instances of a pipeline by new ones, in batches of `max_unavailable`. `restart` of the deployment shows the progress.
+/// Begins to replace the instances of a pipeline by new ones, in batches of `max_unavailable`.
+/// `restart` of the deployment shows the progress.
 #[utoipa::path(
     post, path = "/v1/restarts", operation_id = "createRestart", tag = "environments",
     request_body = CreateRestart,
@@ -47,13 +48,21 @@ pub async fn create(
     guards: Guards,
     Body(CreateRestart { pipeline, environment, target, why }): Body<CreateRestart>,
 ) -> Result<Answer<DeploymentView>, Problem> {
-    let chosen = app.read_latest(move |view| chosen_deployment(view, &pipeline, environment)).await?;
+    let chosen =
+        app.read_latest(move |view| chosen_deployment(view, &pipeline, environment)).await?;
     let (name, pipeline) = (chosen.environment.clone(), chosen.pipeline.clone());
-    let outcome = app.propose(caller, guards, EnvironmentAction::Restart { name, pipeline, target, why }).await?;
+    let outcome = app
+        .propose(caller, guards, EnvironmentAction::Restart { name, pipeline, target, why })
+        .await?;
     let recent = app.sessions.recent_traffic(Some(chosen.pipeline.clone())).await;
     app.read(move |view| {
         let deployment = chosen_deployment(view, &chosen.pipeline, Some(chosen.environment))?;
-        Ok(Answer::read(view, DeploymentView::new(view, deployment, &connected(view)?, &recent)?, None).after(&outcome))
+        Ok(Answer::read(
+            view,
+            DeploymentView::new(view, deployment, &connected(view)?, &recent)?,
+            None,
+        )
+        .after(&outcome))
     })
     .await
 }

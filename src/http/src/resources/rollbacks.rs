@@ -1,4 +1,5 @@
-//! `/v1/rollbacks`: returns to an earlier release. The name of the pipeline is enough where it identifies the environment.
+//! `/v1/rollbacks`: returns to an earlier release. The name of the pipeline is enough where it
+//! identifies the environment.
 
 use axum::extract::State;
 use hyper::StatusCode;
@@ -34,14 +35,16 @@ pub struct CreateRollback {
     /// Environment to roll back. Default: the only one that the pipeline runs in.
     #[schema(value_type = Option<String>)]
     environment: Option<EnvironmentName>,
-    /// Release to return to. Default: that of the rollback in progress, else the last good one before the current.
+    /// Release to return to. Default: that of the rollback in progress, else the last good one
+    /// before the current.
     #[schema(value_type = Option<String>)]
     to: Option<ReleaseId>,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
-/// Starts a rollback to an earlier release, or returns the one in progress. It skips bakes, ignores freezes and replaces a deploy.
+/// Starts a rollback to an earlier release, or returns the one in progress. It skips bakes, ignores
+/// freezes and replaces a deploy.
 #[utoipa::path(
     post, path = "/v1/rollbacks", operation_id = "createRollback", tag = "rollouts",
     request_body = CreateRollback,
@@ -57,10 +60,21 @@ pub async fn create(
         return rollouts::started(&app, &outcome).await;
     }
     let CreateRollback { pipeline, environment, to, why } = wanted;
-    let (environment, release) = app.read_latest(move |view| goal(view, &pipeline, environment, to)).await?;
     let (environment, release) =
-        app.read_latest(move |view| rollouts::plannable(view, environment, release, Purpose::Rollback, None)).await?;
-    let action = RolloutAction::Create { environment, release, purpose: Purpose::Rollback, why, if_plan: None, force: false };
+        app.read_latest(move |view| goal(view, &pipeline, environment, to)).await?;
+    let (environment, release) = app
+        .read_latest(move |view| {
+            rollouts::plannable(view, environment, release, Purpose::Rollback, None)
+        })
+        .await?;
+    let action = RolloutAction::Create {
+        environment,
+        release,
+        purpose: Purpose::Rollback,
+        why,
+        if_plan: None,
+        force: false,
+    };
     rollouts::start(&app, caller, guards, action).await
 }
 
@@ -76,7 +90,9 @@ pub fn goal(
         Some(to) => releases::chosen(view, pipeline, Some(to))?,
         None => {
             let goal = default_goal(view, &deployment)?;
-            goal.ok_or_else(|| Rejection::NoFormerRelease(Subject::Environment(deployment.environment.clone())))?
+            goal.ok_or_else(|| {
+                Rejection::NoFormerRelease(Subject::Environment(deployment.environment.clone()))
+            })?
         }
     };
     Ok((deployment.environment, release))
@@ -88,12 +104,14 @@ pub fn chosen_deployment(
     pipeline: &PipelineName,
     environment: Option<EnvironmentName>,
 ) -> Result<Deployment, Problem> {
-    let _: Pipeline = existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
+    let _: Pipeline =
+        existing(view, &key(pipeline.as_str()), || Subject::Pipeline(pipeline.clone()))?;
     let deployment = match environment {
         Some(environment) => {
             let subject = || Subject::Environment(environment.clone());
-            existing(view, &deployment_key(&environment, pipeline), subject)
-                .map_err(|_| not_deployed(format!("{pipeline} was never deployed in {environment}")))?
+            existing(view, &deployment_key(&environment, pipeline), subject).map_err(|_| {
+                not_deployed(format!("{pipeline} was never deployed in {environment}"))
+            })?
         }
         None => only_deployment(view, pipeline)?,
     };
@@ -102,13 +120,19 @@ pub fn chosen_deployment(
 
 fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, Problem> {
     let mut deployments: Vec<Deployment> = Vec::new();
-    for there in view.scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)? {
+    for there in
+        view.scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?
+    {
         deployments.extend(view.get::<Deployment>(&deployment_key(&there.environment, pipeline))?);
     }
     // One that was undeployed may stay for its quarantines.
-    deployments.retain(|deployment| !deployment.history.is_empty() || deployment.open_rollouts().next().is_some());
+    deployments.retain(|deployment| {
+        !deployment.history.is_empty() || deployment.open_rollouts().next().is_some()
+    });
     // Nothing runs where the first deploy has failed.
-    let runs = |deployment: &Deployment| deployment.stable.is_some() || deployment.open_rollouts().next().is_some();
+    let runs = |deployment: &Deployment| {
+        deployment.stable.is_some() || deployment.open_rollouts().next().is_some()
+    };
     if deployments.iter().any(runs) {
         deployments.retain(runs);
     }
@@ -116,8 +140,10 @@ fn only_deployment(view: &View, pipeline: &PipelineName) -> Result<Deployment, P
         [] => Err(not_deployed(format!("{pipeline} is not deployed"))),
         [only] => Ok(only.clone()),
         [first, ..] => {
-            let names: Vec<String> = deployments.iter().map(|deployment| deployment.environment.to_string()).collect();
-            let detail = format!("{pipeline} runs in {} environments: {}", names.len(), names.join(", "));
+            let names: Vec<String> =
+                deployments.iter().map(|deployment| deployment.environment.to_string()).collect();
+            let detail =
+                format!("{pipeline} runs in {} environments: {}", names.len(), names.join(", "));
             let hint = format!("name one: --env {}", first.environment);
             Err(Problem::new(StatusCode::CONFLICT, "ambiguous", detail, hint).choices(names))
         }

@@ -30,8 +30,8 @@ use swell_model::{
     ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId},
     rejection::Rejection,
     rollout::{
-        Deployment, OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead, RolloutState, TrafficEvidence, checks,
-        deployment_key,
+        Deployment, OpenRollout, Purpose, Rollout, RolloutByPipeline, RolloutHead, RolloutState,
+        TrafficEvidence, checks, deployment_key,
         planning::{check_plannable, planned},
     },
     routing::traffic::TrialKey,
@@ -59,26 +59,45 @@ pub struct RolloutFilter {
     limit: Option<usize>,
 }
 
-/// Lists rollouts, newest first, without waves and failures. Goes on into the archive, as the list of builds does.
+/// Lists rollouts, newest first, without waves and failures. Goes on into the archive, as the list
+/// of builds does.
 #[utoipa::path(
     get, path = "/v1/rollouts", operation_id = "listRollouts", tag = "rollouts",
     params(RolloutFilter),
     responses((status = OK, body = Page<RolloutView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<RolloutFilter>) -> Result<Json<Page<RolloutView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<RolloutFilter>,
+) -> Result<Json<Page<RolloutView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let before: Option<RolloutId> = page::cursor(&query.cursor)?;
     let states = query
         .state
         .as_deref()
-        .map(|name| page::states(name, "rollouts", &RolloutState::ALL, RolloutState::name, RolloutState::is_end))
+        .map(|name| {
+            page::states(
+                name,
+                "rollouts",
+                &RolloutState::ALL,
+                RolloutState::name,
+                RolloutState::is_end,
+            )
+        })
         .transpose()?;
     let Part { items: rollouts, more_below: last } =
         newest(&app, query.pipeline, query.environment, states, before, limit).await?;
     let waits = Arc::clone(&app.waits);
     app.read(move |view| {
-        let items = rollouts.iter().map(|rollout| listed(view, &waits, rollout)).collect::<Result<_, _>>()?;
-        Ok(Json(Page { items, next: last.map(|last| RolloutId(last).to_string()), as_of: view.applied() }))
+        let items = rollouts
+            .iter()
+            .map(|rollout| listed(view, &waits, rollout))
+            .collect::<Result<_, _>>()?;
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| RolloutId(last).to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -86,11 +105,15 @@ pub async fn list(State(app): State<App>, Params(query): Params<RolloutFilter>) 
 /// The view of a rollout in a list.
 pub fn listed(view: &View, waits: &Waits, rollout: &Rollout) -> Result<RolloutView, Problem> {
     let mut item = RolloutView::brief(rollout, waits.of_listed_rollout(view, rollout)?);
-    item.add_split(rollout, view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?.as_ref());
+    item.add_split(
+        rollout,
+        view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?.as_ref(),
+    );
     Ok(item)
 }
 
-/// Up to `limit` rollouts below `before` that match the filters, newest first and without their targets, from state and the archive.
+/// Up to `limit` rollouts below `before` that match the filters, newest first and without their
+/// targets, from state and the archive.
 pub async fn newest(
     app: &App,
     pipeline: Option<PipelineName>,
@@ -99,13 +122,17 @@ pub async fn newest(
     before: Option<RolloutId>,
     limit: usize,
 ) -> Result<Part<Rollout, u64>, Problem> {
-    let only_open = states.as_ref().is_some_and(|states| states.iter().all(|state| !state.is_end()));
-    let order = Order::Number { pipeline: pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };
+    let only_open =
+        states.as_ref().is_some_and(|states| states.iter().all(|state| !state.is_end()));
+    let order =
+        Order::Number { pipeline: pipeline.clone(), before: before.map_or(u64::MAX, |id| id.0) };
     let (wanted_pipeline, wanted_environment) = (pipeline.clone(), in_environment.clone());
     let is_filtered = in_environment.is_some() || states.is_some();
     let wanted = move |rollout: &RolloutHead| {
         wanted_pipeline.as_ref().is_none_or(|pipeline| rollout.pipeline == *pipeline)
-            && wanted_environment.as_ref().is_none_or(|environment| rollout.environment == *environment)
+            && wanted_environment
+                .as_ref()
+                .is_none_or(|environment| rollout.environment == *environment)
             && states.as_ref().is_none_or(|states| states.contains(&rollout.state))
     };
     let is_wanted = wanted.clone();
@@ -119,24 +146,36 @@ pub async fn newest(
                 Some(environment) if listed.environment != *environment => Ok(None),
                 _ => Ok(view.get::<RolloutHead>(&key(listed.rollout.0))?.filter(&is_wanted)),
             };
-            let (heads, last) = page::collect_indexed(view, Scan { prefix, after, backwards: true }, limit, head)?;
+            let (heads, last) =
+                page::collect_indexed(view, Scan { prefix, after, backwards: true }, limit, head)?;
             (heads, last.map(|listed: RolloutByPipeline| listed.rollout))
         } else {
             let scan = Scan { after: before.map(|id| key(id.0)), ..Scan::all().backwards() };
             let (heads, last) = page::collect(view, scan, limit, is_wanted)?;
             (heads, last.map(|rollout: RolloutHead| rollout.id))
         };
-        let items = heads.into_iter().map(|head| Rollout::without_targets(view, head)).collect::<Result<_, _>>()?;
+        let items = heads
+            .into_iter()
+            .map(|head| Rollout::without_targets(view, head))
+            .collect::<Result<_, _>>()?;
         Ok(Part { items, more_below: more_below.map(|id| id.0) })
     });
     let part = live.await?;
     if only_open {
         return Ok(part);
     }
-    archive::continued(app, &order, limit, part, is_filtered.then_some(move |rollout: &Rollout| wanted(rollout))).await
+    archive::continued(
+        app,
+        &order,
+        limit,
+        part,
+        is_filtered.then_some(move |rollout: &Rollout| wanted(rollout)),
+    )
+    .await
 }
 
-/// A page of open rollouts, newest first. They are few and kept by pipeline, so that all of them, or all of `pipeline`, are looked through.
+/// A page of open rollouts, newest first. They are few and kept by pipeline, so that all of them,
+/// or all of `pipeline`, are looked through.
 fn open_rollouts(
     view: &View,
     pipeline: Option<&PipelineName>,
@@ -159,13 +198,17 @@ fn open_rollouts(
     Ok((heads, None))
 }
 
-/// Shows a rollout with its waves, gate, reason for waiting, traffic, verdicts and failures, also one that is in the archive.
+/// Shows a rollout with its waves, gate, reason for waiting, traffic, verdicts and failures, also
+/// one that is in the archive.
 #[utoipa::path(
     get, path = "/v1/rollouts/{id}", operation_id = "getRollout", tag = "rollouts",
     params(("id" = String, Path)),
     responses((status = OK, body = RolloutView)),
 )]
-pub async fn get(State(app): State<App>, At(id): At<RolloutId>) -> Result<Answer<RolloutView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(id): At<RolloutId>,
+) -> Result<Answer<RolloutView>, Problem> {
     shown(&app, id).await
 }
 
@@ -198,9 +241,11 @@ pub fn plannable(
     Ok((environment, release))
 }
 
-/// Refuses a rollout that would wait for the end of a freeze, and then start when nobody expects it.
+/// Refuses a rollout that would wait for the end of a freeze, and then start when nobody expects
+/// it.
 pub fn check_unfrozen(view: &View, name: &EnvironmentName, way_out: &str) -> Result<(), Problem> {
-    let environment: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
+    let environment: Environment =
+        existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
     let Some(freeze) = environment.frozen else { return Ok(()) };
     let detail = format!("{name} is frozen by {} ({})", freeze.by.name, freeze.why);
     let hint = format!("{way_out}; `swell env unfreeze {name}` ends the freeze");
@@ -212,11 +257,20 @@ pub fn deployment_of(app: &App, rollout: &RolloutHead) -> Result<Option<Deployme
     app.read_here(|view| Ok(view.get(&deployment_key(&rollout.environment, &rollout.pipeline))?))
 }
 
-/// What the gateways have measured in the present bake of `rollout`, for its most telling service. None between two bakes.
-pub async fn measured(app: &App, rollout: &RolloutHead) -> Result<Option<TrafficEvidence>, Problem> {
+/// What the gateways have measured in the present bake of `rollout`, for its most telling service.
+/// None between two bakes.
+pub async fn measured(
+    app: &App,
+    rollout: &RolloutHead,
+) -> Result<Option<TrafficEvidence>, Problem> {
     let Some(deployment) = deployment_of(app, rollout)? else { return Ok(None) };
-    let baking = deployment.split.as_ref().filter(|split| split.trial().is_some_and(|trial| trial.round.is_some()));
-    let Some((split, key)) = baking.zip(TrialKey::of(&deployment).filter(|key| key.rollout == rollout.id)) else {
+    let baking = deployment
+        .split
+        .as_ref()
+        .filter(|split| split.trial().is_some_and(|trial| trial.round.is_some()));
+    let Some((split, key)) =
+        baking.zip(TrialKey::of(&deployment).filter(|key| key.rollout == rollout.id))
+    else {
         return Ok(None);
     };
     let traffic = app.sessions.trial_traffic(key).await;
@@ -224,7 +278,12 @@ pub async fn measured(app: &App, rollout: &RolloutHead) -> Result<Option<Traffic
 }
 
 /// The view of a rollout with all there is to it.
-pub fn full(view: &View, waits: &Waits, rollout: &Rollout, measured: Option<&TrafficEvidence>) -> Result<RolloutView, Problem> {
+pub fn full(
+    view: &View,
+    waits: &Waits,
+    rollout: &Rollout,
+    measured: Option<&TrafficEvidence>,
+) -> Result<RolloutView, Problem> {
     let mut shown = RolloutView::full(view, rollout, waits.of_rollout(view, rollout)?)?;
     shown.add_figures(rollout, measured);
     Ok(shown)
@@ -233,7 +292,14 @@ pub fn full(view: &View, waits: &Waits, rollout: &Rollout, measured: Option<&Tra
 async fn shown(app: &App, id: RolloutId) -> Result<Answer<RolloutView>, Problem> {
     let (rollout, waits) = (live_or_archived(app, id).await?, Arc::clone(&app.waits));
     let measured = measured(app, &rollout).await?;
-    app.read(move |view| Ok(Answer::read(view, full(view, &waits, &rollout, measured.as_ref())?, Some(rollout.revision)))).await
+    app.read(move |view| {
+        Ok(Answer::read(
+            view,
+            full(view, &waits, &rollout, measured.as_ref())?,
+            Some(rollout.revision),
+        ))
+    })
+    .await
 }
 
 /// A rollout to start.
@@ -284,11 +350,19 @@ pub async fn create(
     let chosen = move |view: &View| {
         let release = match from {
             Some(_) if release.is_some() => {
-                return Err(Problem::invalid("both `from` and `release` are given", "leave one of them out"));
+                return Err(Problem::invalid(
+                    "both `from` and `release` are given",
+                    "leave one of them out",
+                ));
             }
             Some(from) => {
-                let stable = view.get::<Deployment>(&deployment_key(&from, &pipeline))?.and_then(|there| there.stable);
-                stable.ok_or_else(|| Rejection::NotDeployed { environment: from, pipeline: pipeline.clone() })?
+                let stable = view
+                    .get::<Deployment>(&deployment_key(&from, &pipeline))?
+                    .and_then(|there| there.stable);
+                stable.ok_or_else(|| Rejection::NotDeployed {
+                    environment: from,
+                    pipeline: pipeline.clone(),
+                })?
             }
             None => releases::chosen(view, &pipeline, release)?,
         };
@@ -298,12 +372,24 @@ pub async fn create(
         plannable(view, environment, release, Purpose::Deploy, if_plan)
     };
     let (environment, release) = app.read_latest(chosen).await?;
-    let action = RolloutAction::Create { environment, release, purpose: Purpose::Deploy, why, if_plan, force };
+    let action = RolloutAction::Create {
+        environment,
+        release,
+        purpose: Purpose::Deploy,
+        why,
+        if_plan,
+        force,
+    };
     start(&app, caller, guards, action).await
 }
 
 /// Starts a rollout and returns it.
-pub async fn start(app: &App, caller: Caller, guards: Guards, action: RolloutAction) -> Result<Answer<RolloutView>, Problem> {
+pub async fn start(
+    app: &App,
+    caller: Caller,
+    guards: Guards,
+    action: RolloutAction,
+) -> Result<Answer<RolloutView>, Problem> {
     let outcome = app.propose(caller, guards, action).await?;
     started(app, &outcome).await
 }
@@ -392,7 +478,8 @@ pub struct Promote {
     why: Option<String>,
 }
 
-/// Skips the waiting time of the current gate. Fails while targets are not healthy, unless it is forced.
+/// Skips the waiting time of the current gate. Fails while targets are not healthy, unless it is
+/// forced.
 #[utoipa::path(
     post, path = "/v1/rollouts/{id}/promote", operation_id = "promoteRollout", tag = "rollouts",
     params(("id" = String, Path)),

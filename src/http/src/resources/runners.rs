@@ -30,23 +30,42 @@ use swell_raft::View;
     get, path = "/v1/runners", operation_id = "listRunners", tag = "fleet",
     params(Listing), responses((status = OK, body = Page<RunnerView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<RunnerView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<Listing>,
+) -> Result<Json<Page<RunnerView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<RunnerName> = page::cursor(&query.cursor)?;
     let available = app.sessions.available_runners();
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
         let (runners, last) = page::collect::<_, Runner>(view, scan, limit, |_| true)?;
-        let items = runners.into_iter().map(|runner| with_builds(view, runner, &available)).collect::<Result<_, Problem>>()?;
-        Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
+        let items = runners
+            .into_iter()
+            .map(|runner| with_builds(view, runner, &available))
+            .collect::<Result<_, Problem>>()?;
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| last.name.to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
 
-fn with_builds(view: &View, runner: Runner, available: &BTreeSet<RunnerName>) -> Result<RunnerView, Problem> {
-    let live: Vec<LiveAttempt> = view.scan(&Scan::prefix(key(runner.name.as_str())), SCAN_RECORDS_MAX)?;
+fn with_builds(
+    view: &View,
+    runner: Runner,
+    available: &BTreeSet<RunnerName>,
+) -> Result<RunnerView, Problem> {
+    let live: Vec<LiveAttempt> =
+        view.scan(&Scan::prefix(key(runner.name.as_str())), SCAN_RECORDS_MAX)?;
     let is_available = available.contains(&runner.name);
-    Ok(RunnerView::new(runner, live.into_iter().map(|live| live.build.to_string()).collect(), is_available))
+    Ok(RunnerView::new(
+        runner,
+        live.into_iter().map(|live| live.build.to_string()).collect(),
+        is_available,
+    ))
 }
 
 /// Shows a runner with the builds that run there.
@@ -54,7 +73,10 @@ fn with_builds(view: &View, runner: Runner, available: &BTreeSet<RunnerName>) ->
     get, path = "/v1/runners/{name}", operation_id = "getRunner", tag = "fleet",
     params(("name" = String, Path)), responses((status = OK, body = RunnerView)),
 )]
-pub async fn get(State(app): State<App>, At(name): At<RunnerName>) -> Result<Answer<RunnerView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(name): At<RunnerName>,
+) -> Result<Answer<RunnerView>, Problem> {
     shown(&app, name).await
 }
 
@@ -89,12 +111,18 @@ pub async fn edit(
     At(name): At<RunnerName>,
     Body(EditRunner { labels, drained }): Body<EditRunner>,
 ) -> Result<Answer<RunnerView>, Problem> {
-    let outcome =
-        app.propose(caller, guards, FleetAction::EditRunner { name: name.clone(), labels, is_drained: drained }).await?;
+    let outcome = app
+        .propose(
+            caller,
+            guards,
+            FleetAction::EditRunner { name: name.clone(), labels, is_drained: drained },
+        )
+        .await?;
     Ok(shown(&app, name).await?.after(&outcome))
 }
 
-/// Removes a runner that was stopped. It returns without its labels if it connects again, unless its token is revoked.
+/// Removes a runner that was stopped. It returns without its labels if it connects again, unless
+/// its token is revoked.
 #[utoipa::path(
     delete, path = "/v1/runners/{name}", operation_id = "removeRunner", tag = "fleet",
     params(("name" = String, Path)), responses((status = NO_CONTENT, description = "The runner is removed.")),

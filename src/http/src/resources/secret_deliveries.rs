@@ -1,5 +1,5 @@
-//! Values for machines, by name in MessagePack: a runner gets those of its live attempt, an agent those of a release that its environment
-//! runs.
+//! Values for machines, by name in MessagePack: a runner gets those of its live attempt, an agent
+//! those of a release that its environment runs.
 
 use axum::{body::Bytes, extract::State};
 use futures::future::try_join_all;
@@ -33,27 +33,38 @@ pub async fn to_runner(
     body: Bytes,
 ) -> Result<Vec<u8>, Problem> {
     let runner = runner_of(&by)?;
-    let names = rmp_serde::from_slice::<Vec<SecretName>>(&body).ok().filter(|names| names.len() <= NAMES_MAX);
-    let names = names
-        .ok_or_else(|| Problem::invalid("failed to parse the names of secrets", "upgrade the older of runner and server"))?;
+    let names = rmp_serde::from_slice::<Vec<SecretName>>(&body)
+        .ok()
+        .filter(|names| names.len() <= NAMES_MAX);
+    let names = names.ok_or_else(|| {
+        Problem::invalid(
+            "failed to parse the names of secrets",
+            "upgrade the older of runner and server",
+        )
+    })?;
     let granted = app
         .read_latest(move |view| {
             let build = assigned_build(view, &runner, attempt)?.ok_or_else(|| stale(attempt))?;
             Ok(access::for_build(view, &build, &names)?)
         })
         .await?;
-    let reads: Vec<_> = granted.iter().map(|one| app.secrets.read(one, by.clone(), Subject::Build(attempt.0))).collect();
+    let reads: Vec<_> = granted
+        .iter()
+        .map(|one| app.secrets.read(one, by.clone(), Subject::Build(attempt.0)))
+        .collect();
     encode(&granted, try_join_all(reads).await?)
 }
 
-/// Answers with the values of a release. Writes nothing: the event of the rollout stands for all of its targets.
+/// Answers with the values of a release. Writes nothing: the event of the rollout stands for all of
+/// its targets.
 pub async fn to_agent(
     State(app): State<App>,
     Caller(by): Caller,
     At((environment, release)): At<(EnvironmentName, ReleaseId)>,
 ) -> Result<Vec<u8>, Problem> {
     let grant = token_of(&app, &by)?.grant;
-    // The latest state, since the agent keeps what it gets, and a version may just have been revoked.
+    // The latest state, since the agent keeps what it gets, and a version may just have been
+    // revoked.
     let granted = app
         .read_latest(move |view| {
             let Some(granted) = access::for_target(view, &grant, &environment, &release)? else {
@@ -74,6 +85,7 @@ pub async fn to_agent(
 }
 
 pub(super) fn encode(granted: &[Granted], values: Vec<SecretValue>) -> Result<Vec<u8>, Problem> {
-    let by_name: AttemptSecrets = granted.iter().map(|one| one.name.to_string()).zip(values).collect();
+    let by_name: AttemptSecrets =
+        granted.iter().map(|one| one.name.to_string()).zip(values).collect();
     rmp_serde::to_vec(&by_name).map_err(Problem::internal)
 }

@@ -1,4 +1,5 @@
-//! `/v1/secrets`: setting, listing, revealing and removing secrets. A value is sealed before it is proposed.
+//! `/v1/secrets`: setting, listing, revealing and removing secrets. A value is sealed before it is
+//! proposed.
 
 use axum::{Json, extract::State};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -18,7 +19,9 @@ use swell_api::secret::{SecretScope, SecretView};
 use swell_integrations::vault::VaultError;
 use swell_model::{
     ids::{EnvironmentName, SecretName},
-    secret::{NewVersion, Scope, Secret, SecretAction, SecretError, SecretValue, VALUE_BYTES_MAX, access},
+    secret::{
+        NewVersion, Scope, Secret, SecretAction, SecretError, SecretValue, VALUE_BYTES_MAX, access,
+    },
     tables::{Key, key},
 };
 
@@ -27,14 +30,22 @@ use swell_model::{
     get, path = "/v1/secrets", operation_id = "listSecrets", tag = "secrets",
     params(Listing), responses((status = OK, body = Page<SecretView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Result<Json<Page<SecretView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<Listing>,
+) -> Result<Json<Page<SecretView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<SecretName> = page::cursor(&query.cursor)?;
     app.read(move |view| {
         let scan = page::scan(Key::all(), after.map(|name| key(name.as_str())));
-        let (secrets, last) = page::collect(view, scan, limit, |secret: &Secret| !secret.entries.is_empty())?;
+        let (secrets, last) =
+            page::collect(view, scan, limit, |secret: &Secret| !secret.entries.is_empty())?;
         let items = secrets.into_iter().map(|secret| SecretView::new(secret, None)).collect();
-        Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| last.name.to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -44,7 +55,10 @@ pub async fn list(State(app): State<App>, Params(query): Params<Listing>) -> Res
     get, path = "/v1/secrets/{name}", operation_id = "getSecret", tag = "secrets",
     params(("name" = String, Path)), responses((status = OK, body = SecretView)),
 )]
-pub async fn get(State(app): State<App>, At(name): At<SecretName>) -> Result<Answer<SecretView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(name): At<SecretName>,
+) -> Result<Answer<SecretView>, Problem> {
     shown(&app, name).await
 }
 
@@ -57,7 +71,8 @@ async fn shown(app: &App, name: SecretName) -> Result<Answer<SecretView>, Proble
     .await
 }
 
-/// A new version, a new scope, or both. At most one of `value`, `value_base64` and `vault` is given.
+/// A new version, a new scope, or both. At most one of `value`, `value_base64` and `vault` is
+/// given.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetSecret {
@@ -93,12 +108,27 @@ pub async fn set(
     Body(mut wanted): Body<SetSecret>,
 ) -> Result<Answer<SecretView>, Problem> {
     guards.fingerprint = guards.fingerprint.map(|digest| app.secrets.blind(digest));
-    let scope = wanted.scope.take().map(|scope| serde_json::from_value::<SecretScope>(scope.into())).transpose();
-    let scope =
-        scope.map_err(|error| Problem::invalid(format!("failed to parse `scope`: {error}"), "`/openapi.json` describes it"))?;
-    let (scope, version) = (scope.map(Scope::from).map(Box::new), new_version(&app, &wanted).await?);
+    let scope = wanted
+        .scope
+        .take()
+        .map(|scope| serde_json::from_value::<SecretScope>(scope.into()))
+        .transpose();
+    let scope = scope.map_err(|error| {
+        Problem::invalid(
+            format!("failed to parse `scope`: {error}"),
+            "`/openapi.json` describes it",
+        )
+    })?;
+    let (scope, version) =
+        (scope.map(Scope::from).map(Box::new), new_version(&app, &wanted).await?);
     let SetSecret { name, environment, why, .. } = wanted;
-    let outcome = app.propose(caller, guards, SecretAction::Set { name: name.clone(), environment, version, scope, why }).await?;
+    let outcome = app
+        .propose(
+            caller,
+            guards,
+            SecretAction::Set { name: name.clone(), environment, version, scope, why },
+        )
+        .await?;
     let location = format!("/v1/secrets/{name}");
     Ok(shown(&app, name).await?.after(&outcome).created(location))
 }
@@ -107,13 +137,19 @@ async fn new_version(app: &App, wanted: &SetSecret) -> Result<Option<NewVersion>
     let bytes = match (&wanted.value, &wanted.value_base64, &wanted.vault) {
         (None, None, None) => return Ok(None),
         (Some(text), None, None) => text.clone().into_bytes(),
-        (None, Some(encoded), None) => STANDARD
-            .decode(encoded)
-            .map_err(|_| Problem::unprocessable("`value_base64` is not base64", "send text as `value`"))?,
+        (None, Some(encoded), None) => STANDARD.decode(encoded).map_err(|_| {
+            Problem::unprocessable("`value_base64` is not base64", "send text as `value`")
+        })?,
         (None, None, Some(place)) => {
             return app.secrets.refer(place).await.map(Some).map_err(|error| match error {
-                VaultError::Away(_) => SecretError::Unavailable { name: wanted.name.clone(), why: error.to_string() }.into(),
-                _ => Problem::unprocessable(error.to_string(), "correct that, or give the value itself"),
+                VaultError::Away(_) => {
+                    SecretError::Unavailable { name: wanted.name.clone(), why: error.to_string() }
+                        .into()
+                }
+                _ => Problem::unprocessable(
+                    error.to_string(),
+                    "correct that, or give the value itself",
+                ),
             });
         }
         _ => {
@@ -125,7 +161,10 @@ async fn new_version(app: &App, wanted: &SetSecret) -> Result<Option<NewVersion>
     };
     if bytes.len() > VALUE_BYTES_MAX {
         let hint = "encrypt a larger file, and keep only its key as a secret";
-        return Err(Problem::unprocessable(format!("the value exceeds {VALUE_BYTES_MAX} bytes"), hint));
+        return Err(Problem::unprocessable(
+            format!("the value exceeds {VALUE_BYTES_MAX} bytes"),
+            hint,
+        ));
     }
     app.secrets.seal(&wanted.name, &SecretValue(bytes)).map(Some).map_err(Problem::internal)
 }
@@ -164,11 +203,20 @@ pub async fn reveal(
     At(name): At<SecretName>,
     Body(RevealSecret { environment, version, why }): Body<RevealSecret>,
 ) -> Result<Json<RevealedSecretView>, Problem> {
-    let granted = app.read_latest(move |view| Ok(access::for_administrator(view, &name, environment.as_ref(), version)?)).await?;
+    let granted = app
+        .read_latest(move |view| {
+            Ok(access::for_administrator(view, &name, environment.as_ref(), version)?)
+        })
+        .await?;
     let (value, version) = (app.secrets.value(&granted).await?, granted.version.number);
     // With its key, a repeated request would read without an event.
     let guards = Guards { idempotency_key: None, fingerprint: None, ..guards };
-    app.propose(caller, guards, SecretAction::RecordRead { name: granted.name, version, user: None, why }).await?;
+    app.propose(
+        caller,
+        guards,
+        SecretAction::RecordRead { name: granted.name, version, user: None, why },
+    )
+    .await?;
     Ok(Json(RevealedSecretView { version, value_base64: STANDARD.encode(value.0) }))
 }
 
@@ -182,7 +230,8 @@ pub struct RevokeSecretVersion {
     why: Option<String>,
 }
 
-/// Destroys a former version. Releases that pin it get the current one in later rollouts, rollbacks and restarts.
+/// Destroys a former version. Releases that pin it get the current one in later rollouts, rollbacks
+/// and restarts.
 #[utoipa::path(
     post, path = "/v1/secrets/{name}/revoke", operation_id = "revokeSecretVersion", tag = "secrets",
     params(("name" = String, Path)), request_body = RevokeSecretVersion, responses((status = OK, body = SecretView)),
@@ -194,7 +243,9 @@ pub async fn revoke(
     At(name): At<SecretName>,
     Body(RevokeSecretVersion { version, why }): Body<RevokeSecretVersion>,
 ) -> Result<Answer<SecretView>, Problem> {
-    let outcome = app.propose(caller, guards, SecretAction::Revoke { name: name.clone(), version, why }).await?;
+    let outcome = app
+        .propose(caller, guards, SecretAction::Revoke { name: name.clone(), version, why })
+        .await?;
     Ok(shown(&app, name).await?.after(&outcome))
 }
 
@@ -222,6 +273,11 @@ pub async fn remove(
     At(name): At<SecretName>,
     Params(RemoveSecret { environment, force }): Params<RemoveSecret>,
 ) -> Result<StatusCode, Problem> {
-    app.propose(caller, guards, SecretAction::Remove { name, environment, force: force.unwrap_or_default() }).await?;
+    app.propose(
+        caller,
+        guards,
+        SecretAction::Remove { name, environment, force: force.unwrap_or_default() },
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,4 +1,5 @@
-//! `/v1/pipelines/{name}/logs`: the output of running services as NDJSON. `/v1/agents/logs/{ticket}`: the pages that agents send for it.
+//! `/v1/pipelines/{name}/logs`: the output of running services as NDJSON.
+//! `/v1/agents/logs/{ticket}`: the pages that agents send for it.
 
 use std::{collections::BTreeSet, io};
 
@@ -82,12 +83,24 @@ pub async fn read(
     At(pipeline): At<PipelineName>,
     Params(query): Params<ServiceLogQuery>,
 ) -> Result<Response, Problem> {
-    let lines = checked_tail(query.tail)?.unwrap_or(if query.since_ms.is_some() { LOG_TAIL_MAX } else { TAIL_DEFAULT });
-    let (start, follow) = (LogStart::Tail { lines, age_max: query.since_ms.map(Millis) }, query.follow);
-    let reader = app.log_relay.reader(caller.0.to_string(), pipeline.clone(), query.service.clone());
+    let lines = checked_tail(query.tail)?.unwrap_or(if query.since_ms.is_some() {
+        LOG_TAIL_MAX
+    } else {
+        TAIL_DEFAULT
+    });
+    let (start, follow) =
+        (LogStart::Tail { lines, age_max: query.since_ms.map(Millis) }, query.follow);
+    let reader =
+        app.log_relay.reader(caller.0.to_string(), pipeline.clone(), query.service.clone());
     let reader = reader.ok_or_else(|| {
         let detail = "too many logs of services are being read, with this token or on this server";
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", detail, "end another `swell logs`, or retry later").retryable()
+        Problem::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "busy",
+            detail,
+            "end another `swell logs`, or retry later",
+        )
+        .retryable()
     })?;
     let (targets, total) = app.read(move |view| targets(view, &pipeline, query)).await?;
     let notice = (total > TARGETS_MAX as u64).then(|| {
@@ -96,7 +109,9 @@ pub async fn read(
     });
     let log = MergedLog::new(reader, targets, &start, follow);
     let rounds = stream::unfold(log, |mut log| async move { Some((log.next().await?, log)) });
-    let entries = stream::iter(notice).chain(rounds).filter(move |entries| std::future::ready(follow || !entries.is_empty()));
+    let entries = stream::iter(notice)
+        .chain(rounds)
+        .filter(move |entries| std::future::ready(follow || !entries.is_empty()));
     Ok(ndjson(entries.map(|entries| lines_of(&entries))))
 }
 
@@ -106,9 +121,14 @@ fn lines_of(entries: &[ServiceLogEntry]) -> io::Result<Bytes> {
 }
 
 /// The targets to read, as numbers with names, and how many there are in all.
-fn targets(view: &View, pipeline: &PipelineName, query: ServiceLogQuery) -> Result<(Vec<(u32, String)>, u64), Problem> {
+fn targets(
+    view: &View,
+    pipeline: &PipelineName,
+    query: ServiceLogQuery,
+) -> Result<(Vec<(u32, String)>, u64), Problem> {
     let deployment = chosen_deployment(view, pipeline, query.environment)?;
-    let (health, environment) = (DeploymentHealth::of(view, &deployment, &connected(view)?)?, &deployment.environment);
+    let (health, environment) =
+        (DeploymentHealth::of(view, &deployment, &connected(view)?)?, &deployment.environment);
     if health.total() == 0 {
         return Err(no_log(
             format!("no target of {environment} runs {pipeline}"),
@@ -119,7 +139,8 @@ fn targets(view: &View, pipeline: &PipelineName, query: ServiceLogQuery) -> Resu
         check_service(view, &deployment, &health, service)?;
     }
     if let Some(name) = query.target {
-        let target: TargetByName = existing(view, &key(name.as_str()), || Subject::Target(name.clone()))?;
+        let target: TargetByName =
+            existing(view, &key(name.as_str()), || Subject::Target(name.clone()))?;
         if !is_member(view, environment, target.index)? {
             return Err(no_log(
                 format!("{name} is no target of {environment}"),
@@ -128,22 +149,40 @@ fn targets(view: &View, pipeline: &PipelineName, query: ServiceLogQuery) -> Resu
         }
         return Ok((vec![(target.index, name.to_string())], 1));
     }
-    let order = [TargetHealth::Unhealthy, TargetHealth::Starting, TargetHealth::Healthy, TargetHealth::Unreachable];
+    let order = [
+        TargetHealth::Unhealthy,
+        TargetHealth::Starting,
+        TargetHealth::Healthy,
+        TargetHealth::Unreachable,
+    ];
     let first = order.into_iter().flat_map(|kind| health.targets(kind)).take(TARGETS_MAX);
-    let named: Result<_, Problem> = first.map(|target| Ok((target, name_of(view, target)?))).collect();
+    let named: Result<_, Problem> =
+        first.map(|target| Ok((target, name_of(view, target)?))).collect();
     Ok((named?, health.total()))
 }
 
-fn check_service(view: &View, deployment: &Deployment, health: &DeploymentHealth, service: &ServiceName) -> Result<(), Problem> {
+fn check_service(
+    view: &View,
+    deployment: &Deployment,
+    health: &DeploymentHealth,
+    service: &ServiceName,
+) -> Result<(), Problem> {
     let mut known = BTreeSet::new();
     for id in health.releases.keys().chain(&deployment.stable) {
-        known.extend(view.get::<Release>(&release_key(id))?.into_iter().flat_map(|release| release.file.service.into_keys()));
+        known.extend(
+            view.get::<Release>(&release_key(id))?
+                .into_iter()
+                .flat_map(|release| release.file.service.into_keys()),
+        );
     }
     if known.contains(service) {
         return Ok(());
     }
     let known: Vec<&str> = known.iter().map(ServiceName::as_str).collect();
-    Err(no_log(format!("{} has no service {service}", deployment.pipeline), format!("its services are: {}", known.join(", "))))
+    Err(no_log(
+        format!("{} has no service {service}", deployment.pipeline),
+        format!("its services are: {}", known.join(", ")),
+    ))
 }
 
 fn no_log(detail: String, hint: String) -> Problem {
@@ -151,15 +190,28 @@ fn no_log(detail: String, hint: String) -> Problem {
 }
 
 /// Takes the page that an agent was asked for.
-pub async fn answer(State(app): State<App>, At(ticket): At<u128>, mut request: Request) -> Result<StatusCode, Problem> {
+pub async fn answer(
+    State(app): State<App>,
+    At(ticket): At<u128>,
+    mut request: Request,
+) -> Result<StatusCode, Problem> {
     let reader = app.log_relay.redeem(ticket).ok_or_else(|| {
-        Problem::new(StatusCode::NOT_FOUND, "not_asked", "nobody waits for this output", "send output only when asked, and once")
+        Problem::new(
+            StatusCode::NOT_FOUND,
+            "not_asked",
+            "nobody waits for this output",
+            "send output only when asked, and once",
+        )
     })?;
     DefaultBodyLimit::max(PAGE_BYTES_MAX).apply(&mut request);
     let bytes = request.extract::<Bytes, _>().await.ok();
-    let page = bytes.and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).filter(LogPage::is_bounded);
+    let page =
+        bytes.and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).filter(LogPage::is_bounded);
     let page = page.ok_or_else(|| {
-        Problem::invalid("the body is no page of output, or too large", "run the server's version of the agent")
+        Problem::invalid(
+            "the body is no page of output, or too large",
+            "run the server's version of the agent",
+        )
     })?;
     // The reader may have left meanwhile.
     reader.send(page).ok();

@@ -1,5 +1,6 @@
-//! `/v1/{agents,gateways,runners}/session`: WebSockets with one MessagePack message a frame, handed over as a [`Link`].
-//! Knows nothing of what the messages mean but the first, which is held to the token.
+//! `/v1/{agents,gateways,runners}/session`: WebSockets with one MessagePack message a frame, handed
+//! over as a [`Link`]. Knows nothing of what the messages mean but the first, which is held to the
+//! token.
 
 use std::{sync::Arc, time::Duration};
 
@@ -80,7 +81,9 @@ pub async fn gateway(
     Ok(upgrade.accept(move |socket| async move {
         let _slot = slot;
         let mut link = link(socket, servers_for(&app, &peer), ROUTES_BYTES_MAX);
-        if let Ok(Some(GatewayToServer::Hello(hello))) = timeout(SILENCE_MAX.as_duration(), link.incoming.next()).await {
+        if let Ok(Some(GatewayToServer::Hello(hello))) =
+            timeout(SILENCE_MAX.as_duration(), link.incoming.next()).await
+        {
             if let Some(hello) = admission.gateway(&app, hello, &mut link.outgoing).await {
                 app.sessions.gateway(hello, &mut link).await;
             }
@@ -96,9 +99,14 @@ fn servers_for(app: &App, peer: &Peer) -> Option<Arc<ServerList>> {
     peer.key.is_some().then(|| Arc::clone(&app.server_list))
 }
 
-/// A link over `socket` that sends frames of at most `sent_bytes_max`. It ends at the first frame that cannot be read. A text frame with
-/// `servers` goes before the first message, and before the next one when they have changed.
-fn link<In, Out>(socket: SessionSocket, servers: Option<Arc<ServerList>>, sent_bytes_max: usize) -> Link<In, Out>
+/// A link over `socket` that sends frames of at most `sent_bytes_max`. It ends at the first frame
+/// that cannot be read. A text frame with `servers` goes before the first message, and before the
+/// next one when they have changed.
+fn link<In, Out>(
+    socket: SessionSocket,
+    servers: Option<Arc<ServerList>>,
+    sent_bytes_max: usize,
+) -> Link<In, Out>
 where
     In: DeserializeOwned + Send + 'static,
     Out: Serialize + Send + 'static,
@@ -108,15 +116,25 @@ where
     let mut sent = Bytes::new();
     let outgoing = sending.with_flat_map(move |message: Out| {
         let news = servers.as_ref().and_then(|servers| servers.news(&mut sent));
-        stream::iter(news.map(|list| Ok(Frame::Text(list))).into_iter().chain([frame(&message, sent_bytes_max)]))
+        stream::iter(
+            news.map(|list| Ok(Frame::Text(list)))
+                .into_iter()
+                .chain([frame(&message, sent_bytes_max)]),
+        )
     });
     Link { incoming: incoming.fuse().boxed(), outgoing: Box::pin(outgoing) }
 }
 
 fn message<In: DeserializeOwned>(payload: Result<Bytes, ReceiveError>) -> Option<In> {
-    let payload = payload.inspect_err(|error| tracing::debug!(%error, "a session receives nothing more")).ok()?;
+    let payload = payload
+        .inspect_err(|error| tracing::debug!(%error, "a session receives nothing more"))
+        .ok()?;
     let message = rmp_serde::from_slice(&payload);
-    message.inspect_err(|error| tracing::warn!(%error, "failed to decode a frame, closing the session")).ok()
+    message
+        .inspect_err(
+            |error| tracing::warn!(%error, "failed to decode a frame, closing the session"),
+        )
+        .ok()
 }
 
 fn frame(message: &impl Serialize, bytes_max: usize) -> Result<Frame, LinkClosed> {
@@ -125,7 +143,10 @@ fn frame(message: &impl Serialize, bytes_max: usize) -> Result<Frame, LinkClosed
         LinkClosed
     })?;
     if frame.len() > bytes_max {
-        tracing::error!(bytes = frame.len(), "message exceeds the frame limit, closing the session");
+        tracing::error!(
+            bytes = frame.len(),
+            "message exceeds the frame limit, closing the session"
+        );
         return Err(LinkClosed);
     }
     Ok(Frame::Binary(frame))

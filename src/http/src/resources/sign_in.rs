@@ -1,4 +1,5 @@
-//! `/v1/sign-in-links` and `/v1/browser-sessions`: how a browser gets a session for a person's token.
+//! `/v1/sign-in-links` and `/v1/browser-sessions`: how a browser gets a session for a person's
+//! token.
 
 use std::sync::Arc;
 
@@ -41,10 +42,12 @@ use swell_security::tokens;
 /// Time for opening a link. Far shorter than state remembers that it was used.
 const LINK_LIFETIME: Millis = Millis::from_secs(600);
 
-/// Lifetime of a session that can change something. That of a viewer lasts as long as its token, for screens on walls.
+/// Lifetime of a session that can change something. That of a viewer lasts as long as its token,
+/// for screens on walls.
 const SESSION_LIFETIME: Millis = Millis::from_secs(7 * 86_400);
 
-/// Creates the code of a link with which one browser signs in as the caller, within ten minutes. Takes a token, not a session.
+/// Creates the code of a link with which one browser signs in as the caller, within ten minutes.
+/// Takes a token, not a session.
 #[utoipa::path(
     post, path = "/v1/sign-in-links", operation_id = "createSignInLink", tag = "tokens",
     responses((status = OK, body = SignInLinkView)),
@@ -56,11 +59,23 @@ pub async fn create_link(
 ) -> Result<Json<SignInLinkView>, Problem> {
     if browser::session_key(&headers).is_some() {
         // Otherwise a session could renew itself for as long as its token lasts.
-        return Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", "a session cannot create links", "run `swell ui`"));
+        return Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            "forbidden",
+            "a session cannot create links",
+            "run `swell ui`",
+        ));
     }
     let (_, key) = random_key()?;
-    let pass = Pass { token: token_of(&app, &caller)?.hash, key, expires_at: app.node.now().plus(LINK_LIFETIME) };
-    Ok(Json(SignInLinkView { code: pass.seal(app.secrets.seal_key(), PassKind::Link)?, expires_at: pass.expires_at.0 }))
+    let pass = Pass {
+        token: token_of(&app, &caller)?.hash,
+        key,
+        expires_at: app.node.now().plus(LINK_LIFETIME),
+    };
+    Ok(Json(SignInLinkView {
+        code: pass.seal(app.secrets.seal_key(), PassKind::Link)?,
+        expires_at: pass.expires_at.0,
+    }))
 }
 
 /// Proof of a person: one of the two fields.
@@ -73,8 +88,9 @@ pub struct SignIn {
     code: Option<String>,
 }
 
-/// Signs a browser in. The answer has one half of the session, and its cookie the other. A viewer's session lasts as long as its token,
-/// and others at most seven days. Only a link needs a majority of the servers.
+/// Signs a browser in. The answer has one half of the session, and its cookie the other. A viewer's
+/// session lasts as long as its token, and others at most seven days. Only a link needs a majority
+/// of the servers.
 #[utoipa::path(
     post, path = "/v1/browser-sessions", operation_id = "createBrowserSession", tag = "tokens",
     request_body = SignIn, responses((status = OK, body = BrowserSessionView)),
@@ -90,37 +106,72 @@ pub async fn create_session(
     let (hash, link) = match (token, code) {
         (Some(token), None) => (tokens::hash(token.trim()), None),
         (None, Some(code)) => {
-            let link =
-                Pass::open(&code, seal_key, PassKind::Link, now).ok_or_else(|| bad_link("has expired, or is incomplete"))?;
+            let link = Pass::open(&code, seal_key, PassKind::Link, now)
+                .ok_or_else(|| bad_link("has expired, or is incomplete"))?;
             (link.token, Some(link.key))
         }
-        _ => return Err(Problem::unprocessable("a sign-in takes either `token` or `code`", "send one of the two")),
+        _ => {
+            return Err(Problem::unprocessable(
+                "a sign-in takes either `token` or `code`",
+                "send one of the two",
+            ));
+        }
     };
-    let person = prove(&app, Proof::Secret(hash, peer.address), Usage::Other, &peer, || format!("POST {}", uri.path())).await?;
+    let person = prove(&app, Proof::Secret(hash, peer.address), Usage::Other, &peer, || {
+        format!("POST {}", uri.path())
+    })
+    .await?;
     if !person.role.is_person() {
         let detail = format!("the token's role is {}, and only people can sign in", person.role);
-        return Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "use the token of a viewer, developer or admin"));
+        return Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            "forbidden",
+            detail,
+            "use the token of a viewer, developer or admin",
+        ));
     }
     let token = token_of(&app, &person)?;
     if let Some(link) = link {
-        use_link(&app, link, TokenAction::RecordLinkUse { token: token.id() }, person.clone()).await?;
+        use_link(&app, link, TokenAction::RecordLinkUse { token: token.id() }, person.clone())
+            .await?;
     }
-    let end = if person.role == Role::Viewer { Timestamp(u64::MAX) } else { now.plus(SESSION_LIFETIME) };
+    let end =
+        if person.role == Role::Viewer { Timestamp(u64::MAX) } else { now.plus(SESSION_LIFETIME) };
     let ((key, key_hash), expires_at) = (random_key()?, token.expires_at.min(end));
-    let sealed = Pass { token: hash, key: key_hash, expires_at }.seal(seal_key, PassKind::Session)?;
+    let sealed =
+        Pass { token: hash, key: key_hash, expires_at }.seal(seal_key, PassKind::Session)?;
     let cookie = browser::cookie(&headers, &uri, &sealed, expires_at.since(now).0 / 1000);
-    let session = BrowserSessionView { key, role: person.role, name: person.name, expires_at: expires_at.0 };
-    Ok(([(SET_COOKIE, cookie), (CACHE_CONTROL, "no-store".to_owned())], Json(session)).into_response())
+    let session =
+        BrowserSessionView { key, role: person.role, name: person.name, expires_at: expires_at.0 };
+    Ok(([(SET_COOKIE, cookie), (CACHE_CONTROL, "no-store".to_owned())], Json(session))
+        .into_response())
 }
 
 /// Records the use of a link. Its idempotency key lets that happen once in the whole cluster.
-async fn use_link(app: &App, link: Digest, action: TokenAction, person: Principal) -> Result<(), Problem> {
-    let proposal = Proposal { idempotency_key: Some(format!("link:{}", link.hex())), ..Proposal::new(action, person) };
-    if app.proposer.propose(proposal).await?.replayed { Err(bad_link("was used already")) } else { Ok(()) }
+async fn use_link(
+    app: &App,
+    link: Digest,
+    action: TokenAction,
+    person: Principal,
+) -> Result<(), Problem> {
+    let proposal = Proposal {
+        idempotency_key: Some(format!("link:{}", link.hex())),
+        ..Proposal::new(action, person)
+    };
+    if app.proposer.propose(proposal).await?.replayed {
+        Err(bad_link("was used already"))
+    } else {
+        Ok(())
+    }
 }
 
 fn bad_link(fault: &str) -> Problem {
-    Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", format!("the link {fault}"), "run `swell ui` for a new one")
+    Problem::new(
+        StatusCode::UNAUTHORIZED,
+        "unauthorized",
+        format!("the link {fault}"),
+        "run `swell ui` for a new one",
+    )
 }
 
 /// A secret of 256 bits, and its hash.
@@ -132,7 +183,8 @@ fn random_key() -> Result<(String, Digest), Problem> {
     Ok((key, hash))
 }
 
-/// Signs a browser out by deleting its cookie. To end a session whose two halves were copied, revoke its token.
+/// Signs a browser out by deleting its cookie. To end a session whose two halves were copied,
+/// revoke its token.
 #[utoipa::path(
     delete, path = "/v1/browser-sessions", operation_id = "deleteBrowserSession", tag = "tokens",
     responses((status = NO_CONTENT)),

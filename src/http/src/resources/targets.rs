@@ -60,7 +60,10 @@ pub struct TargetFilter {
     get, path = "/v1/targets", operation_id = "listTargets", tag = "fleet",
     params(TargetFilter), responses((status = OK, body = Page<TargetView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<TargetFilter>) -> Result<Json<Page<TargetView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<TargetFilter>,
+) -> Result<Json<Page<TargetView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<TargetName> = page::cursor(&query.cursor)?;
     app.read(move |view| {
@@ -80,12 +83,21 @@ pub async fn list(State(app): State<App>, Params(query): Params<TargetFilter>) -
         };
         let prefix = query.prefix.as_deref().unwrap_or_default();
         let (mut targets, last) = match query.index {
-            Some(index) => {
-                (view.get(&key(index))?.filter(|target| may_be_wanted(index) && wanted(target)).into_iter().collect(), None)
-            }
+            Some(index) => (
+                view.get(&key(index))?
+                    .filter(|target| may_be_wanted(index) && wanted(target))
+                    .into_iter()
+                    .collect(),
+                None,
+            ),
             None => {
                 let start = after.map(|name| name.to_string()).max(before_names_with(prefix));
-                page::collect_indexed(view, page::scan(Key::all(), start.as_deref().map(key)), limit, find)?
+                page::collect_indexed(
+                    view,
+                    page::scan(Key::all(), start.as_deref().map(key)),
+                    limit,
+                    find,
+                )?
             }
         };
         targets.retain(|target| target.info.name.as_str().starts_with(prefix));
@@ -98,21 +110,30 @@ pub async fn list(State(app): State<App>, Params(query): Params<TargetFilter>) -
             };
             items.push(TargetView::brief(target, &connected, chunk));
         }
-        Ok(Json(Page { items, next: last.map(|last| last.name.to_string()), as_of: view.applied() }))
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| last.name.to_string()),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
 
-/// A text that sorts just before all names that begin with `prefix`. No name has a character after `~`.
+/// A text that sorts just before all names that begin with `prefix`. No name has a character after
+/// `~`.
 fn before_names_with(prefix: &str) -> Option<String> {
     let mut text = prefix.to_owned();
     let last = text.pop()?;
     Some(format!("{text}{}~", char::from_u32(u32::from(last).checked_sub(1)?)?))
 }
 
-fn members(view: &View, environment: Option<&EnvironmentName>) -> Result<Option<RoaringBitmap>, Problem> {
+fn members(
+    view: &View,
+    environment: Option<&EnvironmentName>,
+) -> Result<Option<RoaringBitmap>, Problem> {
     let Some(name) = environment else { return Ok(None) };
-    let environment: Environment = existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
+    let environment: Environment =
+        existing(view, &key(name.as_str()), || Subject::Environment(name.clone()))?;
     Ok(Some(fleet::members(view, &environment.name)?))
 }
 
@@ -122,13 +143,17 @@ fn members(view: &View, environment: Option<&EnvironmentName>) -> Result<Option<
     params(("name" = String, Path)),
     responses((status = OK, body = TargetView)),
 )]
-pub async fn get(State(app): State<App>, At(name): At<TargetName>) -> Result<Answer<TargetView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(name): At<TargetName>,
+) -> Result<Answer<TargetView>, Problem> {
     shown(&app, name).await
 }
 
 async fn shown(app: &App, name: TargetName) -> Result<Answer<TargetView>, Problem> {
     app.read(move |view| {
-        let by_name: TargetByName = existing(view, &key(name.as_str()), || Subject::Target(name.clone()))?;
+        let by_name: TargetByName =
+            existing(view, &key(name.as_str()), || Subject::Target(name.clone()))?;
         let target: Target = existing(view, &key(by_name.index), || Subject::Target(name.clone()))?;
         let (revision, index) = (target.revision, target.index);
         let chunk = ChunkRecords::of(view, index)?;
@@ -171,9 +196,13 @@ pub async fn cordon(
     Body(CordonTarget { why }): Body<CordonTarget>,
 ) -> Result<Answer<TargetView>, Problem> {
     if why.trim().is_empty() {
-        return Err(Problem::unprocessable("`why` is empty", "say why the target is cordoned, for whoever finds it so"));
+        return Err(Problem::unprocessable(
+            "`why` is empty",
+            "say why the target is cordoned, for whoever finds it so",
+        ));
     }
-    let outcome = app.propose(caller, guards, FleetAction::Cordon { name: name.clone(), why }).await?;
+    let outcome =
+        app.propose(caller, guards, FleetAction::Cordon { name: name.clone(), why }).await?;
     Ok(shown(&app, name).await?.after(&outcome))
 }
 

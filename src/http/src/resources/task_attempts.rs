@@ -1,5 +1,6 @@
-//! `/v1/agents/tasks/{id}/{attempt}/{step}`: what an agent asks and reports about its attempt of a task, in MessagePack. Every step
-//! reads the latest state, and answers 409 once the attempt is not this agent's to work on.
+//! `/v1/agents/tasks/{id}/{attempt}/{step}`: what an agent asks and reports about its attempt of a
+//! task, in MessagePack. Every step reads the latest state, and answers 409 once the attempt is not
+//! this agent's to work on.
 
 use axum::{body::Bytes, extract::State};
 use futures::future::try_join_all;
@@ -51,14 +52,21 @@ pub async fn step(
     let run = app.read_latest(move |view| {
         let run: TaskRun = existing(view, &key(id.0), || Subject::Task(id))?;
         let own = target_of(view, &grant)?;
-        let is_own = AssignedTask::of(&run).is_some_and(|(target, assigned)| Some(target) == own && assigned.attempt == attempt);
-        if is_own { Ok(run) } else { Err(Rejection::from(TaskRejection::NotOpen(id, attempt)).into()) }
+        let is_own = AssignedTask::of(&run)
+            .is_some_and(|(target, assigned)| Some(target) == own && assigned.attempt == attempt);
+        if is_own {
+            Ok(run)
+        } else {
+            Err(Rejection::from(TaskRejection::NotOpen(id, attempt)).into())
+        }
     });
     let run = run.await?;
     let action = match step {
         Step::Spec => {
-            return rmp_serde::to_vec_named(&app.read(move |view| Ok(TaskSpec::of(view, &run)?)).await?)
-                .map_err(Problem::internal);
+            return rmp_serde::to_vec_named(
+                &app.read(move |view| Ok(TaskSpec::of(view, &run)?)).await?,
+            )
+            .map_err(Problem::internal);
         }
         Step::Secrets => {
             let granted = app.read(move |view| Ok(access::for_task(view, &run)?)).await?;
@@ -71,7 +79,11 @@ pub async fn step(
             output.append(&[]);
             let (last_output, skipped) = (output.last_lines(), output.offset);
             // A full content store must not hide how a migration ended.
-            let stored = if output.bytes.is_empty() { None } else { app.content.put(stream_of(output.bytes), None).await.ok() };
+            let stored = if output.bytes.is_empty() {
+                None
+            } else {
+                app.content.put(stream_of(output.bytes), None).await.ok()
+            };
             TaskAction::End {
                 id,
                 attempt,
@@ -88,5 +100,7 @@ pub async fn step(
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
-    rmp_serde::from_slice(body).map_err(|_| Problem::invalid("failed to parse the body", "run the server's version of the agent"))
+    rmp_serde::from_slice(body).map_err(|_| {
+        Problem::invalid("failed to parse the body", "run the server's version of the agent")
+    })
 }

@@ -42,7 +42,8 @@ pub struct TaskFilter {
     limit: Option<usize>,
 }
 
-/// Lists the newest runs of a pipeline's tasks, and its schedules. State keeps 20 runs of each task in each environment.
+/// Lists the newest runs of a pipeline's tasks, and its schedules. State keeps 20 runs of each task
+/// in each environment.
 #[utoipa::path(
     get, path = "/v1/pipelines/{name}/tasks", operation_id = "listTasks", tag = "tasks",
     params(("name" = String, Path), TaskFilter),
@@ -56,15 +57,22 @@ pub async fn list(
     let limit = page::limit(query.limit)?;
     app.read(move |view| {
         let _: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
-        let mut histories: Vec<TaskHistory> = view.scan(&Scan::prefix(key(name.as_str())), SCAN_RECORDS_MAX)?;
-        histories.retain(|history| query.environment.as_ref().is_none_or(|environment| history.environment == *environment));
-        let mut ids: Vec<TaskId> = histories.iter().flat_map(|history| &history.runs).map(|(id, _)| *id).collect();
+        let mut histories: Vec<TaskHistory> =
+            view.scan(&Scan::prefix(key(name.as_str())), SCAN_RECORDS_MAX)?;
+        histories.retain(|history| {
+            query.environment.as_ref().is_none_or(|environment| history.environment == *environment)
+        });
+        let mut ids: Vec<TaskId> =
+            histories.iter().flat_map(|history| &history.runs).map(|(id, _)| *id).collect();
         ids.sort_unstable();
         let mut items = Vec::new();
         for id in ids.into_iter().rev().take(limit) {
             items.extend(view.get::<TaskRun>(&key(id.0))?.map(TaskView::from));
         }
-        Ok(Json(TasksView { items, schedules: histories.iter().flat_map(ScheduleView::all).collect() }))
+        Ok(Json(TasksView {
+            items,
+            schedules: histories.iter().flat_map(ScheduleView::all).collect(),
+        }))
     })
     .await
 }
@@ -80,7 +88,13 @@ pub async fn get(State(app): State<App>, At(id): At<TaskId>) -> Result<Answer<Ta
 }
 
 fn shown(app: &App, id: TaskId) -> Result<Answer<TaskView>, Problem> {
-    app.read_here(|view| Ok(Answer::read(view, existing::<TaskRun>(view, &key(id.0), || Subject::Task(id))?.into(), None)))
+    app.read_here(|view| {
+        Ok(Answer::read(
+            view,
+            existing::<TaskRun>(view, &key(id.0), || Subject::Task(id))?.into(),
+            None,
+        ))
+    })
 }
 
 /// The size of a terminal, in characters.
@@ -121,7 +135,8 @@ pub struct CreateTask {
     terminal: Option<TerminalSize>,
 }
 
-/// Runs a command or a task on one target. In a protected environment only operators and admins may.
+/// Runs a command or a task on one target. In a protected environment only operators and admins
+/// may.
 #[utoipa::path(
     post, path = "/v1/tasks", operation_id = "createTask", tag = "tasks",
     request_body = CreateTask,
@@ -133,13 +148,39 @@ pub async fn create(
     guards: Guards,
     Body(wanted): Body<CreateTask>,
 ) -> Result<Answer<TaskView>, Problem> {
-    let CreateTask { pipeline, environment, command, task, service, target, timeout, input, terminal } = wanted;
-    let (environment, pipeline) =
-        app.read_latest(move |view| Ok((chosen_deployment(view, &pipeline, environment)?.environment, pipeline))).await?;
-    let input = terminal.map(|TerminalSize { rows, columns }| Input::Terminal { rows, columns }).or(input.then_some(Input::Pipe));
-    let action = TaskAction::Request { environment, pipeline, task, command, service, timeout, target, input };
+    let CreateTask {
+        pipeline,
+        environment,
+        command,
+        task,
+        service,
+        target,
+        timeout,
+        input,
+        terminal,
+    } = wanted;
+    let (environment, pipeline) = app
+        .read_latest(move |view| {
+            Ok((chosen_deployment(view, &pipeline, environment)?.environment, pipeline))
+        })
+        .await?;
+    let input = terminal
+        .map(|TerminalSize { rows, columns }| Input::Terminal { rows, columns })
+        .or(input.then_some(Input::Pipe));
+    let action = TaskAction::Request {
+        environment,
+        pipeline,
+        task,
+        command,
+        service,
+        timeout,
+        target,
+        input,
+    };
     let outcome = app.propose(caller, guards, action).await?;
-    let Subject::Task(id) = outcome.subject else { return Err(Problem::internal("a task's command was about no task")) };
+    let Subject::Task(id) = outcome.subject else {
+        return Err(Problem::internal("a task's command was about no task"));
+    };
     Ok(shown(&app, id)?.after(&outcome).created(format!("/v1/tasks/{id}")))
 }
 
@@ -198,7 +239,8 @@ pub struct OutputQuery {
     offset: u64,
 }
 
-/// Reads a run's masked output, of which the last 512 KiB are kept. While the command runs, the answer waits up to two seconds for more.
+/// Reads a run's masked output, of which the last 512 KiB are kept. While the command runs, the
+/// answer waits up to two seconds for more.
 #[utoipa::path(
     get, path = "/v1/tasks/{id}/output", operation_id = "getTaskOutput", tag = "tasks",
     params(("id" = String, Path), OutputQuery),
@@ -211,7 +253,10 @@ pub async fn output(
     Params(OutputQuery { offset }): Params<OutputQuery>,
 ) -> Result<Json<TaskOutputView>, Problem> {
     let run = load(&app, id)?;
-    if matches!(run.trigger, Trigger::Manual { .. }) && by.role != Role::Admin && by.name != run.by.name {
+    if matches!(run.trigger, Trigger::Manual { .. })
+        && by.role != Role::Admin
+        && by.name != run.by.name
+    {
         return Err(not_own(&run, "and admins may read its output"));
     }
     let (part, ended) = match run.output.filter(|_| run.exit.is_some()) {
@@ -223,7 +268,8 @@ pub async fn output(
             (page, is_last)
         }
         None => {
-            let live = exchange(&app, &run, TaskExchange::Read { id, attempt: run.attempt, offset }).await;
+            let live =
+                exchange(&app, &run, TaskExchange::Read { id, attempt: run.attempt, offset }).await;
             (live.unwrap_or(OutputPart { offset, bytes: Vec::new() }), run.exit.is_some())
         }
     };
@@ -273,10 +319,23 @@ pub async fn input(
         return Err(not_own(&run, "may send it input"));
     }
     let bytes = STANDARD.decode(&input.data).ok().filter(|bytes| bytes.len() <= INPUT_BYTES_MAX);
-    let bytes = bytes.ok_or_else(|| Problem::invalid("`data` is not up to 16 KiB in base64", "send it in smaller parts"))?;
-    let write = TaskExchange::Write { id, attempt: run.attempt, offset: input.offset, bytes, is_last: input.last };
+    let bytes = bytes.ok_or_else(|| {
+        Problem::invalid("`data` is not up to 16 KiB in base64", "send it in smaller parts")
+    })?;
+    let write = TaskExchange::Write {
+        id,
+        attempt: run.attempt,
+        offset: input.offset,
+        bytes,
+        is_last: input.last,
+    };
     let taken = exchange(&app, &run, write).await.ok_or_else(|| {
-        Problem::new(StatusCode::CONFLICT, "no_input", format!("{id} takes no input now"), "send it while the command is running")
+        Problem::new(
+            StatusCode::CONFLICT,
+            "no_input",
+            format!("{id} takes no input now"),
+            "send it while the command is running",
+        )
     })?;
     Ok(Json(TaskInputView { next: taken.offset }))
 }
@@ -290,7 +349,8 @@ fn not_own(run: &TaskRun, what: &str) -> Problem {
     Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "`swell task show` says how it ended")
 }
 
-/// Asks the agent that runs the command. None where it is not running, or the agent does not answer.
+/// Asks the agent that runs the command. None where it is not running, or the agent does not
+/// answer.
 async fn exchange(app: &App, run: &TaskRun, exchange: TaskExchange) -> Option<OutputPart> {
     let (target, _) = AssignedTask::of(run).filter(|_| run.state != TaskState::Queued)?;
     app.log_relay.task(target, run.release.pipeline.clone(), exchange).await

@@ -19,7 +19,10 @@ use swell_model::{
     params(("id" = String, Path)),
     responses((status = OK, body = TestResultsView)),
 )]
-pub async fn get(State(app): State<App>, At(id): At<BuildId>) -> Result<Json<TestResultsView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(id): At<BuildId>,
+) -> Result<Json<TestResultsView>, Problem> {
     let build = builds::live_or_archived(&app, id).await?;
     let summary = build.attempts.last().and_then(|attempt| attempt.facts.tests).ok_or_else(|| {
         let hint = "a build has them at its end, if it ran [test] and `reports` there names its JUnit files";

@@ -1,4 +1,5 @@
-//! `/v1/tokens`: the tokens of people and machines. A secret is in the answer that creates it, and nowhere else.
+//! `/v1/tokens`: the tokens of people and machines. A secret is in the answer that creates it, and
+//! nowhere else.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,19 +56,34 @@ pub struct TokenFilter {
     get, path = "/v1/tokens", operation_id = "listTokens", tag = "tokens",
     params(TokenFilter), responses((status = OK, body = Page<TokenView>)),
 )]
-pub async fn list(State(app): State<App>, Params(query): Params<TokenFilter>) -> Result<Json<Page<TokenView>>, Problem> {
+pub async fn list(
+    State(app): State<App>,
+    Params(query): Params<TokenFilter>,
+) -> Result<Json<Page<TokenView>>, Problem> {
     let limit = page::limit(query.limit)?;
     let after: Option<Cursor> = page::cursor(&query.cursor)?;
     let now = app.node.now();
     app.read(move |view| {
-        let scan = page::scan(query.holder.as_deref().map_or_else(Key::all, key), after.map(|cursor| cursor.0));
+        let scan = page::scan(
+            query.holder.as_deref().map_or_else(Key::all, key),
+            after.map(|cursor| cursor.0),
+        );
         let (items, last) = page::collect_indexed(view, scan, limit, |listed: &TokenByName| {
             let has_role = |token: &Token| query.role.is_none_or(|role| role == token.grant.role);
-            let Some(token) = view.get(&key(listed.token.0))?.filter(has_role) else { return Ok(None) };
+            let Some(token) = view.get(&key(listed.token.0))?.filter(has_role) else {
+                return Ok(None);
+            };
             let state = token.shown_state(view, now)?;
-            Ok(query.state.is_none_or(|wanted| wanted == state).then(|| TokenView::new(&token, state)))
+            Ok(query
+                .state
+                .is_none_or(|wanted| wanted == state)
+                .then(|| TokenView::new(&token, state)))
         })?;
-        Ok(Json(Page { items, next: last.map(|last| format!("{}.{}", last.token, last.name)), as_of: view.applied() }))
+        Ok(Json(Page {
+            items,
+            next: last.map(|last| format!("{}.{}", last.token, last.name)),
+            as_of: view.applied(),
+        }))
     })
     .await
 }
@@ -121,9 +137,13 @@ impl NewToken {
         let Self { name, role, region, zone, labels, all_environments, .. } = self;
         let addresses: BTreeSet<IpAddr> = parsed("addresses", &self.addresses)?;
         let environments = granted_environments(role, &self.environments, all_environments)?;
-        let is_of_target =
-            role == Role::Agent || region.is_some() || zone.is_some() || !labels.is_empty() || !addresses.is_empty();
-        let [region, zone] = [region, zone].map(|given| given.unwrap_or_else(|| "default".to_owned()));
+        let is_of_target = role == Role::Agent
+            || region.is_some()
+            || zone.is_some()
+            || !labels.is_empty()
+            || !addresses.is_empty();
+        let [region, zone] =
+            [region, zone].map(|given| given.unwrap_or_else(|| "default".to_owned()));
         let target = is_of_target.then_some(TargetGrant { region, zone, labels, addresses });
         Ok(Grant { role, name, target, environments })
     }
@@ -143,12 +163,16 @@ pub(super) fn granted_environments(
     Ok((!environments.is_empty()).then_some(environments))
 }
 
-pub(super) fn parsed<T: Ord + std::str::FromStr<Err: ToString>>(what: &str, texts: &[String]) -> Result<BTreeSet<T>, Rejection> {
+pub(super) fn parsed<T: Ord + std::str::FromStr<Err: ToString>>(
+    what: &str,
+    texts: &[String],
+) -> Result<BTreeSet<T>, Rejection> {
     let invalid = |error: T::Err| Rejection::Invalid { what: what.into(), why: error.to_string() };
     texts.iter().map(|text| text.parse().map_err(invalid)).collect()
 }
 
-/// Creates a token. The cluster keeps only the hash of its secret, so a repeated `Idempotency-Key` is answered with 409.
+/// Creates a token. The cluster keeps only the hash of its secret, so a repeated `Idempotency-Key`
+/// is answered with 409.
 #[utoipa::path(
     post, path = "/v1/tokens", operation_id = "createToken", tag = "tokens",
     request_body = NewToken, responses((status = CREATED, body = TokenView)),
@@ -160,18 +184,28 @@ pub async fn create(
     Body(mut new): Body<NewToken>,
 ) -> Result<Answer<TokenView>, Problem> {
     let secret = tokens::generate(new.role).map_err(Problem::internal)?;
-    let (hash, lifetime, why) =
-        (tokens::hash(&secret), new.lifetime_ms.map_or(default_lifetime(new.role), Millis), new.why.take());
+    let (hash, lifetime, why) = (
+        tokens::hash(&secret),
+        new.lifetime_ms.map_or(default_lifetime(new.role), Millis),
+        new.why.take(),
+    );
     let action = TokenAction::Create { hash, grant: Box::new(new.into_grant()?), lifetime, why };
     let outcome = app.propose(caller, guards, action).await?;
     created(&app, &outcome, TokenId::of(&hash), secret)
 }
 
 /// The one answer that shows `secret`.
-pub(super) fn created(app: &App, outcome: &Outcome, id: TokenId, secret: String) -> Result<Answer<TokenView>, Problem> {
+pub(super) fn created(
+    app: &App,
+    outcome: &Outcome,
+    id: TokenId,
+    secret: String,
+) -> Result<Answer<TokenView>, Problem> {
     match outcome.subject {
         Subject::Token(first) if first != id => {
-            let detail = format!("an earlier try of this request created the token {first}, whose secret cannot be shown again");
+            let detail = format!(
+                "an earlier try of this request created the token {first}, whose secret cannot be shown again"
+            );
             let hint = format!("run `swell token revoke {first}`, and create another");
             Err(Problem::new(StatusCode::CONFLICT, "secret_not_kept", detail, hint))
         }
@@ -184,7 +218,10 @@ pub(super) fn created(app: &App, outcome: &Outcome, id: TokenId, secret: String)
     get, path = "/v1/tokens/{id}", operation_id = "getToken", tag = "tokens",
     params(("id" = String, Path, pattern = "^t[0-9a-fA-F]{12}$")), responses((status = OK, body = TokenView)),
 )]
-pub async fn get(State(app): State<App>, At(id): At<TokenId>) -> Result<Answer<TokenView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(id): At<TokenId>,
+) -> Result<Answer<TokenView>, Problem> {
     shown(&app, id, None)
 }
 
@@ -192,13 +229,15 @@ pub async fn get(State(app): State<App>, At(id): At<TokenId>) -> Result<Answer<T
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Renewal {
-    /// Time from now until it expires, at most two years. Default: as when it was created or last renewed.
+    /// Time from now until it expires, at most two years. Default: as when it was created or last
+    /// renewed.
     lifetime_ms: Option<u64>,
     /// Reason, recorded in the event log.
     why: Option<String>,
 }
 
-/// Moves the expiry of a token, also after it has passed. The secret stays, so its holder changes nothing.
+/// Moves the expiry of a token, also after it has passed. The secret stays, so its holder changes
+/// nothing.
 #[utoipa::path(
     post, path = "/v1/tokens/{id}/renew", operation_id = "renewToken", tag = "tokens",
     params(("id" = String, Path, pattern = "^t[0-9a-fA-F]{12}$")),
@@ -211,7 +250,13 @@ pub async fn renew(
     At(token): At<TokenId>,
     Body(Renewal { lifetime_ms, why }): Body<Renewal>,
 ) -> Result<Answer<TokenView>, Problem> {
-    let outcome = app.propose(caller, guards, TokenAction::Renew { token, lifetime: lifetime_ms.map(Millis), why }).await?;
+    let outcome = app
+        .propose(
+            caller,
+            guards,
+            TokenAction::Renew { token, lifetime: lifetime_ms.map(Millis), why },
+        )
+        .await?;
     Ok(shown(&app, token, None)?.after(&outcome))
 }
 

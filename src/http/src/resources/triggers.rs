@@ -28,15 +28,27 @@ use swell_model::{
     get, path = "/v1/pipelines/{name}/trigger", operation_id = "getTrigger", tag = "triggers",
     params(("name" = String, Path)), responses((status = OK, body = TriggerView)),
 )]
-pub async fn get(State(app): State<App>, At(name): At<PipelineName>) -> Result<Answer<TriggerView>, Problem> {
+pub async fn get(
+    State(app): State<App>,
+    At(name): At<PipelineName>,
+) -> Result<Answer<TriggerView>, Problem> {
     app.read_here(|view| {
-        let pipeline: Pipeline = existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
-        let without = TriggerView { builds_pushes: matches!(pipeline.source, Source::Hosted(_)), ..TriggerView::default() };
-        Ok(Answer::read(view, view.get::<Trigger>(&key(name.as_str()))?.map_or(without, TriggerView::from), None))
+        let pipeline: Pipeline =
+            existing(view, &key(name.as_str()), || Subject::Pipeline(name.clone()))?;
+        let without = TriggerView {
+            builds_pushes: matches!(pipeline.source, Source::Hosted(_)),
+            ..TriggerView::default()
+        };
+        Ok(Answer::read(
+            view,
+            view.get::<Trigger>(&key(name.as_str()))?.map_or(without, TriggerView::from),
+            None,
+        ))
     })
 }
 
-/// All settings of a trigger. Without any, a pipeline follows its repository only where a forge has that.
+/// All settings of a trigger. Without any, a pipeline follows its repository only where a forge has
+/// that.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetTrigger {
@@ -46,12 +58,14 @@ pub struct SetTrigger {
     /// Name of the secret that signs deliveries to `/hooks/PROVIDER/PIPELINE`.
     #[schema(value_type = Option<String>)]
     hook_secret: Option<SecretName>,
-    /// Whether pull requests of forks are built, without secrets, cache writes or release. Only an admin turns it on.
+    /// Whether pull requests of forks are built, without secrets, cache writes or release. Only an
+    /// admin turns it on.
     #[serde(default)]
     forks: bool,
 }
 
-/// Replaces the settings of a pipeline's trigger, and has the pipeline compared with its repository.
+/// Replaces the settings of a pipeline's trigger, and has the pipeline compared with its
+/// repository.
 #[utoipa::path(
     post, path = "/v1/pipelines/{name}/trigger", operation_id = "setTrigger", tag = "triggers",
     params(("name" = String, Path)), request_body = SetTrigger, responses((status = OK, body = TriggerView)),
@@ -67,10 +81,18 @@ pub async fn set(
     let settings = TriggerSettings { poll, hook_secret, forks };
     let by_name = key(name.as_str());
     let before: Option<Trigger> = app.read_latest(move |view| Ok(view.get(&by_name)?)).await?;
-    // Asked here for the status 403. `apply` asks again, since an admin may turn forks off meanwhile.
-    if !settings.may_replace(&before.map(|before| before.settings).unwrap_or_default(), caller.0.role) {
+    // Asked here for the status 403. `apply` asks again, since an admin may turn forks off
+    // meanwhile.
+    if !settings
+        .may_replace(&before.map(|before| before.settings).unwrap_or_default(), caller.0.role)
+    {
         let detail = "only an admin may let the code of strangers onto the runners";
-        return Err(Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, "ask an admin to turn on forks"));
+        return Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            "forbidden",
+            detail,
+            "ask an admin to turn on forks",
+        ));
     }
     if let Some(secret) = &settings.hook_secret {
         app.secrets.open(secret, Purpose::Webhook { pipeline: name.clone() }).await?;

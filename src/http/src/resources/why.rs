@@ -1,4 +1,5 @@
-//! `/v1/why/{id}`: explains the state of a build or rollout with its verdicts, failures, last output and events.
+//! `/v1/why/{id}`: explains the state of a build or rollout with its verdicts, failures, last
+//! output and events.
 
 use std::sync::Arc;
 
@@ -26,27 +27,52 @@ pub async fn get(State(app): State<App>, At(id): At<String>) -> Result<Json<WhyV
     let waits = Arc::clone(&app.waits);
     if let Ok(id) = id.parse::<BuildId>() {
         let build = builds::live_or_archived(&app, id).await?;
-        let events = events::about(&app, Subject::Build(id), build.created_at, build.ended_at).await?;
+        let events =
+            events::about(&app, Subject::Build(id), build.created_at, build.ended_at).await?;
         return app.read(move |view| Ok(Json(of_build(view, &waits, events, build)?))).await;
     }
     if let Ok(id) = id.parse::<RolloutId>() {
         let rollout = rollouts::live_or_archived(&app, id).await?;
-        let events = events::about(&app, Subject::Rollout(id), rollout.created_at, rollout.ended_at).await?;
+        let events =
+            events::about(&app, Subject::Rollout(id), rollout.created_at, rollout.ended_at).await?;
         let measured = rollouts::measured(&app, &rollout).await?;
-        return app.read(move |view| Ok(Json(of_rollout(view, &waits, events, &rollout, measured.as_ref())?))).await;
+        return app
+            .read(move |view| {
+                Ok(Json(of_rollout(view, &waits, events, &rollout, measured.as_ref())?))
+            })
+            .await;
     }
-    Err(Problem::invalid(format!("`{id}` is not the id of a build or rollout"), "write an id such as `b42` or `r7`"))
+    Err(Problem::invalid(
+        format!("`{id}` is not the id of a build or rollout"),
+        "write an id such as `b42` or `r7`",
+    ))
 }
 
-fn of_build(view: &View, waits: &Waits, newest: NewestEvents, build: Build) -> Result<WhyView, Problem> {
+fn of_build(
+    view: &View,
+    waits: &Waits,
+    newest: NewestEvents,
+    build: Build,
+) -> Result<WhyView, Problem> {
     let (id, state) = (build.id, build.state);
     let shown = builds::full(view, waits, build)?;
-    let failure = shown.attempts.last().and_then(|attempt| attempt.failure.as_ref()).filter(|_| state.is_failure());
-    let because = shown.waits_for.as_ref().or(shown.verification.as_ref()).or(failure.map(|failure| &failure.reason));
+    let failure = shown
+        .attempts
+        .last()
+        .and_then(|attempt| attempt.failure.as_ref())
+        .filter(|_| state.is_failure());
+    let because = shown
+        .waits_for
+        .as_ref()
+        .or(shown.verification.as_ref())
+        .or(failure.map(|failure| &failure.reason));
     Ok(WhyView {
         id: id.to_string(),
         summary: match shown.cancel_requested && !shown.ended {
-            true => format!("{id} is being canceled; waiting for {}", shown.waits_for.as_deref().unwrap_or("the runner")),
+            true => format!(
+                "{id} is being canceled; waiting for {}",
+                shown.waits_for.as_deref().unwrap_or("the runner")
+            ),
             false => sentence(id, &predicate(state), because),
         },
         hint: failure.map(|failure| failure.hint.clone()),
@@ -68,15 +94,29 @@ fn of_rollout(
     let shown = rollouts::full(view, waits, rollout, measured)?;
     let failing = shown.why.as_ref().filter(|_| rollout.has_failed_a_gate());
     let is_stuck = matches!(rollout.end_reason, Some(EndReason::NotRestored { .. }));
-    let stuck = is_stuck.then(|| TargetSample::of(view, &rollout.sets.restore_failed)).transpose()?;
+    let stuck =
+        is_stuck.then(|| TargetSample::of(view, &rollout.sets.restore_failed)).transpose()?;
     let not_restored = stuck.map(|stuck| reason::not_restored(rollout, &stuck));
-    let waiting =
-        shown.waits_for.as_ref().filter(|_| rollout.state != RolloutState::Blocked).map(|reason| format!("waiting for {reason}"));
-    let because = not_restored.as_ref().or(failing).or(waiting.as_ref()).or(shown.waits_for.as_ref()).or(shown.why.as_ref());
+    let waiting = shown
+        .waits_for
+        .as_ref()
+        .filter(|_| rollout.state != RolloutState::Blocked)
+        .map(|reason| format!("waiting for {reason}"));
+    let because = not_restored
+        .as_ref()
+        .or(failing)
+        .or(waiting.as_ref())
+        .or(shown.waits_for.as_ref())
+        .or(shown.why.as_ref());
     let first_hint = || shown.failures.first().map(|failed| failed.failure.hint.clone());
-    let hint = is_stuck.then(|| reason::not_restored_hint(rollout)).or_else(|| reason::verdict_hint(rollout));
+    let hint = is_stuck
+        .then(|| reason::not_restored_hint(rollout))
+        .or_else(|| reason::verdict_hint(rollout));
     let hint = hint.or_else(|| shown.health.as_ref()?.hint.clone()).or_else(first_hint);
-    let now = shown.health.as_ref().map(|health| format!("; now {}: {}", health.state.name(), health.summary));
+    let now = shown
+        .health
+        .as_ref()
+        .map(|health| format!("; now {}: {}", health.state.name(), health.summary));
     Ok(WhyView {
         id: id.to_string(),
         summary: sentence(id, &format!("is {}", shown.state), because) + &now.unwrap_or_default(),
@@ -99,5 +139,8 @@ fn predicate(state: BuildState) -> String {
 }
 
 fn sentence(id: impl std::fmt::Display, predicate: &str, because: Option<&String>) -> String {
-    because.map_or_else(|| format!("{id} {predicate}"), |because| format!("{id} {predicate}: {because}"))
+    because.map_or_else(
+        || format!("{id} {predicate}"),
+        |because| format!("{id} {predicate}: {because}"),
+    )
 }

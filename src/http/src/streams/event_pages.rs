@@ -1,4 +1,5 @@
-//! Pages of the event log in both directions, from the event store and the archive. Knows nothing of streams.
+//! Pages of the event log in both directions, from the event store and the archive. Knows nothing
+//! of streams.
 
 use axum::Json;
 use serde::Deserialize;
@@ -26,7 +27,8 @@ use swell_model::{
 
 /// How many events one read of a page returns.
 const READ_EVENTS_MAX: usize = 256;
-/// How many events one page decodes, for a filter that few of them match. The page may then be short, with a cursor.
+/// How many events one page decodes, for a filter that few of them match. The page may then be
+/// short, with a cursor.
 const DECODED_MAX: usize = 2000;
 
 /// Part of the event log.
@@ -50,11 +52,13 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// The index that has them all, and as a rule the fewest others. The audit has every join of a machine, and the subject `cluster` every
-    /// change of the fleet's presence.
+    /// The index that has them all, and as a rule the fewest others. The audit has every join of a
+    /// machine, and the subject `cluster` every change of the fleet's presence.
     fn index(&self) -> Wanted<'_> {
         match self.filter.wanted() {
-            Wanted::All | Wanted::About(Subject::Cluster) if matches!(self.only, Some(Only::Audit)) || self.by.is_some() => {
+            Wanted::All | Wanted::About(Subject::Cluster)
+                if matches!(self.only, Some(Only::Audit)) || self.by.is_some() =>
+            {
                 Wanted::Audited
             }
             wanted => wanted,
@@ -74,7 +78,9 @@ impl Selection {
         };
         is_in_part
             && (since..=until).contains(&event.at)
-            && self.by.as_ref().is_none_or(|name| event.principal.role.is_person() && event.principal.name == *name)
+            && self.by.as_ref().is_none_or(|name| {
+                event.principal.role.is_person() && event.principal.name == *name
+            })
             && self.pipeline.as_ref().is_none_or(|name| event.pipeline() == Some(name.as_str()))
             && self.filter.matches(event)
     }
@@ -101,7 +107,11 @@ pub async fn oldest_first(
         let is_cut = wanted.next().is_some();
         let next = found.last().filter(|_| is_cut).map_or(read.up_to, |last| last.seq);
         let as_of = app.node.view().applied();
-        return Ok(Json(Page { items: found.into_iter().map(EventView::from).collect(), next: Some(next.to_string()), as_of }));
+        return Ok(Json(Page {
+            items: found.into_iter().map(EventView::from).collect(),
+            next: Some(next.to_string()),
+            as_of,
+        }));
     }
     app.read(move |view| {
         let indexed = match selection.index() {
@@ -110,9 +120,14 @@ pub async fn oldest_first(
             Wanted::All => None,
         };
         if let Some(found) = indexed {
-            let next = found.last().filter(|_| found.len() >= limit).map(|event| event.seq.to_string());
+            let next =
+                found.last().filter(|_| found.len() >= limit).map(|event| event.seq.to_string());
             let wanted = found.into_iter().filter(|event| selection.matches(event));
-            return Ok(Json(Page { items: wanted.map(EventView::from).collect(), next, as_of: view.applied() }));
+            return Ok(Json(Page {
+                items: wanted.map(EventView::from).collect(),
+                next,
+                as_of: view.applied(),
+            }));
         }
         let (mut items, mut decoded) = (Vec::new(), 0);
         loop {
@@ -166,11 +181,20 @@ pub async fn newest_first(
             break before;
         }
     };
-    Ok(Json(Page { items, next: next.map(|seq| seq.to_string()), as_of: app.node.view().applied() }))
+    Ok(Json(Page {
+        items,
+        next: next.map(|seq| seq.to_string()),
+        as_of: app.node.view().applied(),
+    }))
 }
 
-/// Some events just before `before`, newest first, among which are all that `selection` has there. Empty at the beginning of the log.
-async fn earlier(app: &App, before: Option<EventSeq>, selection: &Selection) -> Result<Vec<Event>, Problem> {
+/// Some events just before `before`, newest first, among which are all that `selection` has there.
+/// Empty at the beginning of the log.
+async fn earlier(
+    app: &App,
+    before: Option<EventSeq>,
+    selection: &Selection,
+) -> Result<Vec<Event>, Problem> {
     let (events, wanted) = (app.node.events(), selection.clone());
     let live = app.read(move |view| {
         let before = match (before, wanted.until) {
@@ -178,11 +202,26 @@ async fn earlier(app: &App, before: Option<EventSeq>, selection: &Selection) -> 
             (None, Some(until)) => events.end_at(until).map_err(Problem::internal)?,
             (None, None) => EventSeq { index: u64::MAX, ordinal: 0 },
         };
-        Ok((before, read_newest(&events, wanted.index(), (archive::sealed_up_to(view)?, before), READ_EVENTS_MAX)?))
+        Ok((
+            before,
+            read_newest(
+                &events,
+                wanted.index(),
+                (archive::sealed_up_to(view)?, before),
+                READ_EVENTS_MAX,
+            )?,
+        ))
     });
     match live.await? {
         (before, found) if found.is_empty() => {
-            archive::earlier_events(app, before, selection.window(), selection.index(), READ_EVENTS_MAX).await
+            archive::earlier_events(
+                app,
+                before,
+                selection.window(),
+                selection.index(),
+                READ_EVENTS_MAX,
+            )
+            .await
         }
         (_, found) => Ok(found),
     }
@@ -196,8 +235,14 @@ mod tests {
     fn audit_of_the_cluster_or_of_many_subjects_is_read_from_its_own_index() {
         let is_from_audit = |subject| {
             let filter = SubjectFilter::parse(Some(subject)).ok()?;
-            Some(matches!(Selection { filter, only: Some(Only::Audit), ..Selection::default() }.index(), Wanted::Audited))
+            Some(matches!(
+                Selection { filter, only: Some(Only::Audit), ..Selection::default() }.index(),
+                Wanted::Audited
+            ))
         };
-        assert_eq!(["cluster", "token/", "build/b1"].map(is_from_audit), [true, true, false].map(Some));
+        assert_eq!(
+            ["cluster", "token/", "build/b1"].map(is_from_audit),
+            [true, true, false].map(Some)
+        );
     }
 }

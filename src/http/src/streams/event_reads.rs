@@ -8,21 +8,37 @@ use swell_model::event::{Event, EventSeq, Subject};
 use swell_raft::{EventStore, EventsError};
 
 /// Up to `limit` events after `after`, or 410 with the current cursor if they were deleted.
-pub fn read_events(events: &EventStore, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
+pub fn read_events(
+    events: &EventStore,
+    after: EventSeq,
+    limit: usize,
+) -> Result<Vec<Event>, Problem> {
     events.range(after, limit).map_err(|error| problem(events, error))
 }
 
 /// The same of one subject, from the index of subjects.
-pub fn read_subject(events: &EventStore, subject: &Subject, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
-    read_index(events, after, || events.by_subject(subject, Some(after), false, limit).map_err(Problem::internal))
+pub fn read_subject(
+    events: &EventStore,
+    subject: &Subject,
+    after: EventSeq,
+    limit: usize,
+) -> Result<Vec<Event>, Problem> {
+    read_index(events, after, || {
+        events.by_subject(subject, Some(after), false, limit).map_err(Problem::internal)
+    })
 }
 
 /// The same of what the audit lists, from its index.
-pub fn read_audited(events: &EventStore, after: EventSeq, limit: usize) -> Result<Vec<Event>, Problem> {
+pub fn read_audited(
+    events: &EventStore,
+    after: EventSeq,
+    limit: usize,
+) -> Result<Vec<Event>, Problem> {
     read_index(events, after, || events.audited(after, limit).map_err(Problem::internal))
 }
 
-/// Up to `limit` events between `after` and `before`, newest first, from the index that `wanted` names.
+/// Up to `limit` events between `after` and `before`, newest first, from the index that `wanted`
+/// names.
 pub fn read_newest(
     events: &EventStore,
     wanted: Wanted<'_>,
@@ -35,13 +51,16 @@ pub fn read_newest(
     };
     let mut found = found.map_err(Problem::internal)?;
     found.retain(|event| event.seq > after);
-    if events.is_fetching_after(found.last().filter(|_| found.len() == limit).map_or(after, |oldest| oldest.seq)) {
+    if events.is_fetching_after(
+        found.last().filter(|_| found.len() == limit).map_or(after, |oldest| oldest.seq),
+    ) {
         return Err(problem(events, EventsError::Fetching));
     }
     Ok(found)
 }
 
-/// An index alone does not tell whether events after `after` were deleted, or are still to come from another server.
+/// An index alone does not tell whether events after `after` were deleted, or are still to come
+/// from another server.
 fn read_index(
     events: &EventStore,
     after: EventSeq,
@@ -61,11 +80,13 @@ fn problem(events: &EventStore, error: EventsError) -> Problem {
     match error {
         EventsError::Gone { .. } => {
             let hint = "read the current state, then follow events from `cursor`";
-            Problem::new(StatusCode::GONE, "cursor_too_old", error.to_string(), hint).cursor(events.last())
+            Problem::new(StatusCode::GONE, "cursor_too_old", error.to_string(), hint)
+                .cursor(events.last())
         }
         EventsError::Fetching => {
             let hint = "retry in a few seconds, or use another server";
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", error.to_string(), hint).retryable()
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "behind", error.to_string(), hint)
+                .retryable()
         }
         EventsError::Storage(error) => Problem::internal(error),
     }

@@ -1,5 +1,6 @@
-//! Live streams of events, all served from one shared tail: a stream that keeps up never reads the database. A stream that is further
-//! behind reads the event store, under a limit of its own, until the tail serves it. Knows nothing of how events are framed.
+//! Live streams of events, all served from one shared tail: a stream that keeps up never reads the
+//! database. A stream that is further behind reads the event store, under a limit of its own, until
+//! the tail serves it. Knows nothing of how events are framed.
 
 use std::sync::Arc;
 
@@ -36,13 +37,16 @@ pub struct SubjectFilter {
 impl SubjectFilter {
     /// Parses `rollout/r7,build/,cluster`: subjects, or kinds that end in a slash.
     pub fn parse(text: Option<&str>) -> Result<Self, Problem> {
-        let wanted: Vec<String> = text.into_iter().flat_map(|text| text.split(',')).map(str::to_owned).collect();
+        let wanted: Vec<String> =
+            text.into_iter().flat_map(|text| text.split(',')).map(str::to_owned).collect();
         let is_valid = |subject: &String| {
             matches!(subject.as_str(), "cluster" | "archive" | "scheduler")
                 || subject.split_once('/').is_some_and(|(kind, _)| !kind.is_empty())
         };
         if wanted.len() > SUBJECTS_MAX || !wanted.iter().all(is_valid) {
-            let hint = format!("write up to {SUBJECTS_MAX} of `rollout/r7`, `build/`, `cluster`, separated by commas");
+            let hint = format!(
+                "write up to {SUBJECTS_MAX} of `rollout/r7`, `build/`, `cluster`, separated by commas"
+            );
             return Err(Problem::invalid("`subject` is not a filter of subjects", hint));
         }
         let only = match wanted.as_slice() {
@@ -52,12 +56,14 @@ impl SubjectFilter {
         Ok(Self { wanted, only })
     }
 
-    /// The subject, if the filter names exactly one: the tail and the event store have an index of it.
+    /// The subject, if the filter names exactly one: the tail and the event store have an index of
+    /// it.
     pub fn only(&self) -> Option<&Subject> {
         self.only.as_ref()
     }
 
-    /// The events that are read from the archive for this filter; [`matches`](Self::matches) selects among them.
+    /// The events that are read from the archive for this filter; [`matches`](Self::matches)
+    /// selects among them.
     pub fn wanted(&self) -> Wanted<'_> {
         self.only.as_ref().map_or(Wanted::All, Wanted::About)
     }
@@ -68,8 +74,13 @@ impl SubjectFilter {
             return true;
         }
         let subject = event.subject.to_string();
-        let is_wanted =
-            |wanted: &String| if wanted.ends_with('/') { subject.starts_with(wanted.as_str()) } else { subject == *wanted };
+        let is_wanted = |wanted: &String| {
+            if wanted.ends_with('/') {
+                subject.starts_with(wanted.as_str())
+            } else {
+                subject == *wanted
+            }
+        };
         self.wanted.iter().any(is_wanted)
     }
 }
@@ -87,7 +98,8 @@ pub enum StreamItem {
 pub struct EventStream {
     app: App,
     share: Arc<Share>,
-    /// The newest event when the stream began. Each read up to there counts as a request of its client, as a page would.
+    /// The newest event when the stream began. Each read up to there counts as a request of its
+    /// client, as a page would.
     history_end: EventSeq,
     filter: SubjectFilter,
     /// Everything up to here was sent, or is not wanted.
@@ -97,10 +109,17 @@ pub struct EventStream {
 }
 
 impl EventStream {
-    /// A stream of the events after `after`; without it, of those from now on. Fails if events after it were deleted.
-    pub async fn start(app: App, share: Arc<Share>, after: Option<EventSeq>, filter: SubjectFilter) -> Result<Self, Problem> {
+    /// A stream of the events after `after`; without it, of those from now on. Fails if events
+    /// after it were deleted.
+    pub async fn start(
+        app: App,
+        share: Arc<Share>,
+        after: Option<EventSeq>,
+        filter: SubjectFilter,
+    ) -> Result<Self, Problem> {
         let newest = app.events.newest();
-        // The tail may be a moment behind state: a client that has just made a change does not want to see it again.
+        // The tail may be a moment behind state: a client that has just made a change does not want
+        // to see it again.
         let history_end = *app.node.last_event().borrow();
         let cursor = after.unwrap_or(history_end);
         let heartbeat_at = Instant::now() + app.options.heartbeat;
@@ -128,7 +147,8 @@ impl EventStream {
     pub async fn next(&mut self) -> Result<Vec<StreamItem>, Problem> {
         loop {
             if self.cursor < self.history_end {
-                tokio::time::sleep_until(self.share.reserve(std::time::Instant::now()).into()).await;
+                tokio::time::sleep_until(self.share.reserve(std::time::Instant::now()).into())
+                    .await;
             }
             // Before the read, so that an event that comes during it is not missed.
             self.newest.mark_unchanged();
@@ -149,7 +169,12 @@ impl EventStream {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => {
                     let hint = "follow events at another server, with the same cursor";
-                    return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "stopped", "the server is stopping", hint));
+                    return Err(Problem::new(
+                        StatusCode::SERVICE_UNAVAILABLE,
+                        "stopped",
+                        "the server is stopping",
+                        hint,
+                    ));
                 }
                 Err(_) => {
                     self.heartbeat_at = Instant::now() + self.app.options.heartbeat;
@@ -159,16 +184,26 @@ impl EventStream {
         }
     }
 
-    /// The wanted events after the cursor and how far was read; none if the tail does not reach back to the cursor.
+    /// The wanted events after the cursor and how far was read; none if the tail does not reach
+    /// back to the cursor.
     fn read_tail(&self) -> Option<(Vec<EncodedEvent>, Option<EventSeq>)> {
         self.app.events.read(|tail| {
             if let Some(only) = &self.filter.only {
-                let Read::Events(events) = tail.read_subject(only, self.cursor, READ_EVENTS_MAX) else { return None };
+                let Read::Events(events) = tail.read_subject(only, self.cursor, READ_EVENTS_MAX)
+                else {
+                    return None;
+                };
                 let is_all = events.len() < READ_EVENTS_MAX;
-                let read_up_to = if is_all { Some(tail.last()) } else { events.last().map(|kept| kept.event.seq) };
+                let read_up_to = if is_all {
+                    Some(tail.last())
+                } else {
+                    events.last().map(|kept| kept.event.seq)
+                };
                 return Some((events, read_up_to));
             }
-            let Read::Events(mut events) = tail.read(self.cursor, READ_EVENTS_MAX) else { return None };
+            let Read::Events(mut events) = tail.read(self.cursor, READ_EVENTS_MAX) else {
+                return None;
+            };
             let read_up_to = events.last().map(|kept| kept.event.seq);
             events.retain(|kept| self.filter.matches(&kept.event));
             Some((events, read_up_to))
@@ -182,7 +217,10 @@ impl EventStream {
         if cursor < self.app.read(|view| Ok(archive::sealed_up_to(view)?)).await? {
             let read = archive::events(&self.app, cursor, filter.wanted(), READ_EVENTS_MAX).await?;
             let wanted = read.events.into_iter().filter(|event| filter.matches(event));
-            let encoded = wanted.map(|event| EncodedEvent { encoded: encode(&event).into(), event: Arc::new(event) });
+            let encoded = wanted.map(|event| EncodedEvent {
+                encoded: encode(&event).into(),
+                event: Arc::new(event),
+            });
             let encoded = encoded.collect();
             drop(permit);
             return Ok((encoded, Some(read.up_to)));
@@ -196,9 +234,13 @@ impl EventStream {
             let last = found.last().map(|event| event.seq);
             // All of a subject's events up to `newest` were found, unless there may be more.
             let is_all = filter.only().is_some() && found.len() < READ_EVENTS_MAX;
-            let read_up_to = if is_all { Some(last.map_or(newest, |last| last.max(newest))) } else { last };
+            let read_up_to =
+                if is_all { Some(last.map_or(newest, |last| last.max(newest))) } else { last };
             let wanted = found.into_iter().filter(|event| filter.matches(event));
-            let encoded = wanted.map(|event| EncodedEvent { encoded: encode(&event).into(), event: Arc::new(event) });
+            let encoded = wanted.map(|event| EncodedEvent {
+                encoded: encode(&event).into(),
+                event: Arc::new(event),
+            });
             Ok((encoded.collect(), read_up_to))
         });
         let read = read.await;

@@ -1,5 +1,5 @@
-//! Asks agents for pages of their services' output, through the server that has their session, and admits only the pages that were asked
-//! for. Knows nothing of what readers do with them.
+//! Asks agents for pages of their services' output, through the server that has their session, and
+//! admits only the pages that were asked for. Knows nothing of what readers do with them.
 
 use std::{
     collections::HashMap,
@@ -32,9 +32,11 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Asks another server for a page of an agent that is connected there.
 const PAGE: Method<PageQuery, Result<LogPage, NoPage>> =
-    Method::new("logs/services", Channel::Bulk).timeout(ANSWERED_WITHIN.saturating_add(Duration::from_secs(2)));
+    Method::new("logs/services", Channel::Bulk)
+        .timeout(ANSWERED_WITHIN.saturating_add(Duration::from_secs(2)));
 
-/// Most pages that other servers are asked for at once: a quarter of the streams that they share with snapshots and content.
+/// Most pages that other servers are asked for at once: a quarter of the streams that they share
+/// with snapshots and content.
 const REMOTE_PAGES_MAX: usize = 128;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -78,7 +80,13 @@ impl LogRelay {
     /// Makes a relay that also answers other servers, until it is dropped.
     pub fn start(node: Node, sessions: Arc<dyn SessionSink>) -> Arc<Self> {
         let (readers, tickets) = Default::default();
-        let relay = Arc::new(Self { node, sessions, remote_pages: Semaphore::new(REMOTE_PAGES_MAX), readers, tickets });
+        let relay = Arc::new(Self {
+            node,
+            sessions,
+            remote_pages: Semaphore::new(REMOTE_PAGES_MAX),
+            readers,
+            tickets,
+        });
         if let Some(peers) = relay.node.peers() {
             let relay = Arc::downgrade(&relay);
             peers.answer(&PAGE, move |_, query| {
@@ -90,9 +98,16 @@ impl LogRelay {
     }
 
     /// Admits a reader with the token `name`. None where there are too many.
-    pub fn reader(self: &Arc<Self>, name: String, pipeline: PipelineName, service: Option<ServiceName>) -> Option<LogReader> {
+    pub fn reader(
+        self: &Arc<Self>,
+        name: String,
+        pipeline: PipelineName,
+        service: Option<ServiceName>,
+    ) -> Option<LogReader> {
         let mut readers = lock(&self.readers);
-        if readers.len() >= READERS_MAX || readers.iter().filter(|reader| **reader == name).count() >= READERS_OF_ONE_MAX {
+        if readers.len() >= READERS_MAX
+            || readers.iter().filter(|reader| **reader == name).count() >= READERS_OF_ONE_MAX
+        {
             return None;
         }
         readers.push(name.clone());
@@ -104,9 +119,18 @@ impl LogRelay {
         lock(&self.tickets).remove(&ticket)
     }
 
-    /// Passes `exchange` to the agent of `target`. None where that does not answer, or does not run the attempt.
-    pub async fn task(&self, target: u32, pipeline: PipelineName, exchange: TaskExchange) -> Option<OutputPart> {
-        self.page(PageQuery { target, pipeline, service: None, start: LogStart::Task(exchange) }).await.ok()?.task
+    /// Passes `exchange` to the agent of `target`. None where that does not answer, or does not run
+    /// the attempt.
+    pub async fn task(
+        &self,
+        target: u32,
+        pipeline: PipelineName,
+        exchange: TaskExchange,
+    ) -> Option<OutputPart> {
+        self.page(PageQuery { target, pipeline, service: None, start: LogStart::Task(exchange) })
+            .await
+            .ok()?
+            .task
     }
 
     async fn page(&self, query: PageQuery) -> Result<LogPage, NoPage> {
@@ -116,7 +140,10 @@ impl LogRelay {
         }
     }
 
-    async fn page_here(&self, PageQuery { target, pipeline, service, start }: PageQuery) -> Result<LogPage, NoPage> {
+    async fn page_here(
+        &self,
+        PageQuery { target, pipeline, service, start }: PageQuery,
+    ) -> Result<LogPage, NoPage> {
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| {
             tracing::error!(%error, "failed to read random bytes for a ticket");
@@ -129,8 +156,15 @@ impl LogRelay {
         if !self.sessions.request_logs(target, request) {
             return Err(NoPage::NotConnected);
         }
-        let is_asked_for = |page: &LogPage| service.iter().all(|service| page.lines.iter().all(|line| line.service == *service));
-        timeout(ANSWERED_WITHIN, page).await.ok().and_then(Result::ok).filter(is_asked_for).ok_or(NoPage::NoAnswer)
+        let is_asked_for = |page: &LogPage| {
+            service.iter().all(|service| page.lines.iter().all(|line| line.service == *service))
+        };
+        timeout(ANSWERED_WITHIN, page)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .filter(is_asked_for)
+            .ok_or(NoPage::NoAnswer)
     }
 
     /// Asks all servers at once that state names for the target: one of them may be dead.
@@ -141,8 +175,11 @@ impl LogRelay {
             NoPage::NoAnswer
         })?;
         servers.retain(|server| *server != peers.id());
-        let _place = timeout(ANSWERED_WITHIN, self.remote_pages.acquire()).await.map_err(|_| NoPage::NoAnswer)?;
-        let mut answers: FuturesUnordered<_> = servers.into_iter().map(|server| peers.call(server, &PAGE, query)).collect();
+        let _place = timeout(ANSWERED_WITHIN, self.remote_pages.acquire())
+            .await
+            .map_err(|_| NoPage::NoAnswer)?;
+        let mut answers: FuturesUnordered<_> =
+            servers.into_iter().map(|server| peers.call(server, &PAGE, query)).collect();
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(Err(NoPage::NotConnected)) => {}
@@ -157,7 +194,14 @@ impl LogRelay {
 impl LogReader {
     /// Asks the agent of `target` for a page.
     pub async fn page(&self, target: u32, start: LogStart) -> Result<LogPage, NoPage> {
-        self.relay.page(PageQuery { target, pipeline: self.pipeline.clone(), service: self.service.clone(), start }).await
+        self.relay
+            .page(PageQuery {
+                target,
+                pipeline: self.pipeline.clone(),
+                service: self.service.clone(),
+                start,
+            })
+            .await
     }
 }
 

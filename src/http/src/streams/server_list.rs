@@ -1,4 +1,5 @@
-//! The addresses of the cluster's servers, as sessions pass them on to machines. Knows nothing of sessions.
+//! The addresses of the cluster's servers, as sessions pass them on to machines. Knows nothing of
+//! sessions.
 
 use std::{
     sync::{Mutex, PoisonError},

@@ -1,5 +1,6 @@
-//! The server's end of a session's WebSocket (RFC 6455), in which each message is one frame. It has a buffer only while a frame is under way,
-//! so a session at rest is small whatever it has carried. Knows nothing of what the messages say.
+//! The server's end of a session's WebSocket (RFC 6455), in which each message is one frame. It has
+//! a buffer only while a frame is under way, so a session at rest is small whatever it has carried.
+//! Knows nothing of what the messages say.
 
 use std::{
     io::{self, Cursor},
@@ -58,15 +59,21 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionUpgrade {
         };
         // axum checks the request, and takes the connection out of it.
         let connection = request.extensions.get::<OnUpgrade>().cloned();
-        drop(WebSocketUpgrade::from_request_parts(request, state).await.map_err(|rejection| refused(rejection.body_text()))?);
+        drop(
+            WebSocketUpgrade::from_request_parts(request, state)
+                .await
+                .map_err(|rejection| refused(rejection.body_text()))?,
+        );
         let opening = connection.zip(request.headers.get(SEC_WEBSOCKET_KEY));
-        let (connection, key) = opening.ok_or_else(|| refused("sessions need HTTP/1.1".to_owned()))?;
+        let (connection, key) =
+            opening.ok_or_else(|| refused("sessions need HTTP/1.1".to_owned()))?;
         Ok(Self { connection, accept_key: derive_accept_key(key.as_bytes()) })
     }
 }
 
 impl SessionUpgrade {
-    /// Returns the answer that opens the session. Once it is sent, `serve` runs in a task of its own.
+    /// Returns the answer that opens the session. Once it is sent, `serve` runs in a task of its
+    /// own.
     pub fn accept<F>(self, serve: impl FnOnce(SessionSocket) -> F + Send + 'static) -> Response
     where
         F: Future<Output = ()> + Send + 'static,
@@ -74,12 +81,19 @@ impl SessionUpgrade {
         let Self { connection, accept_key } = self;
         tokio::spawn(async move {
             match connection.await {
-                // Another task, since this one is as large as `serve`, the connection and the session together.
-                Ok(connection) => drop(tokio::spawn(serve(SessionSocket::new(TokioIo::new(connection))))),
+                // Another task, since this one is as large as `serve`, the connection and the
+                // session together.
+                Ok(connection) => {
+                    drop(tokio::spawn(serve(SessionSocket::new(TokioIo::new(connection)))))
+                }
                 Err(error) => tracing::debug!(%error, "session ended before it began"),
             }
         });
-        let headers = [(CONNECTION, "upgrade"), (UPGRADE, "websocket"), (SEC_WEBSOCKET_ACCEPT, accept_key.as_str())];
+        let headers = [
+            (CONNECTION, "upgrade"),
+            (UPGRADE, "websocket"),
+            (SEC_WEBSOCKET_ACCEPT, accept_key.as_str()),
+        ];
         (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
     }
 }
@@ -103,30 +117,48 @@ pub enum ReceiveError {
     Malformed,
 }
 
-/// A stream of the payloads that a client sends, each at most [`FRAME_BYTES_MAX`], and a sink of frames to it. The stream ends when the client
-/// closes the session, and must not be read after an error.
+/// A stream of the payloads that a client sends, each at most [`FRAME_BYTES_MAX`], and a sink of
+/// frames to it. The stream ends when the client closes the session, and must not be read after an
+/// error.
 pub struct SessionSocket<T = TokioIo<Upgraded>> {
     connection: T,
     /// Grows with what arrives, not with what a header announces.
     received: BytesMut,
     unsent: Cursor<Vec<u8>>,
-    /// The last ping, whose answer leaves with the next frame: only the sink writes, so that neither half takes the other's wake-up.
+    /// The last ping, whose answer leaves with the next frame: only the sink writes, so that
+    /// neither half takes the other's wake-up.
     ping: Option<Bytes>,
     is_closed: bool,
 }
 
 impl<T> SessionSocket<T> {
     fn new(connection: T) -> Self {
-        Self { connection, received: BytesMut::new(), unsent: Cursor::default(), ping: None, is_closed: false }
+        Self {
+            connection,
+            received: BytesMut::new(),
+            unsent: Cursor::default(),
+            ping: None,
+            is_closed: false,
+        }
     }
 
     /// Takes the first frame out of what was received, if it is whole.
     fn take_frame(&mut self) -> Result<Option<(OpCode, Bytes)>, ReceiveError> {
         let mut cursor = Cursor::new(&self.received[..]);
-        let Some((header, length)) = FrameHeader::parse(&mut cursor).map_err(|_| ReceiveError::Malformed)? else {
+        let Some((header, length)) =
+            FrameHeader::parse(&mut cursor).map_err(|_| ReceiveError::Malformed)?
+        else {
             return Ok(None);
         };
-        let FrameHeader { is_final: true, rsv1: false, rsv2: false, rsv3: false, opcode, mask: Some(mask) } = header else {
+        let FrameHeader {
+            is_final: true,
+            rsv1: false,
+            rsv2: false,
+            rsv3: false,
+            opcode,
+            mask: Some(mask),
+        } = header
+        else {
             return Err(ReceiveError::Malformed);
         };
         let bytes_max = match opcode {
@@ -134,13 +166,17 @@ impl<T> SessionSocket<T> {
             OpCode::Data(_) => return Err(ReceiveError::Malformed),
             OpCode::Control(_) => CONTROL_BYTES_MAX,
         };
-        let bytes = usize::try_from(length).ok().filter(|bytes| *bytes <= bytes_max).ok_or(ReceiveError::TooLarge(length))?;
+        let bytes = usize::try_from(length)
+            .ok()
+            .filter(|bytes| *bytes <= bytes_max)
+            .ok_or(ReceiveError::TooLarge(length))?;
         if cursor.remaining() < bytes {
             return Ok(None);
         }
         self.received.advance(self.received.len() - cursor.remaining());
         let mut payload = self.received.split_to(bytes);
-        // What follows a frame would keep its buffer. Copying that after each of many small frames would take quadratic time.
+        // What follows a frame would keep its buffer. Copying that after each of many small frames
+        // would take quadratic time.
         if self.received.is_empty() || bytes > READ_BYTES {
             self.received = BytesMut::from(&self.received[..]);
         }
@@ -149,7 +185,8 @@ impl<T> SessionSocket<T> {
     }
 
     fn append(&mut self, opcode: OpCode, payload: &[u8]) -> Result<(), LinkClosed> {
-        let (header, unsent) = (FrameHeader { opcode, ..FrameHeader::default() }, self.unsent.get_mut());
+        let (header, unsent) =
+            (FrameHeader { opcode, ..FrameHeader::default() }, self.unsent.get_mut());
         unsent.reserve(header.len(payload.len() as u64) + payload.len());
         header.format(payload.len() as u64, unsent).map_err(closed)?;
         unsent.extend_from_slice(payload);
@@ -166,7 +203,9 @@ impl<T: AsyncRead + Unpin> Stream for SessionSocket<T> {
                 Some((OpCode::Data(_), payload)) => return Poll::Ready(Some(Ok(payload))),
                 Some((OpCode::Control(Control::Close), _)) => return Poll::Ready(None),
                 // A copy, which does not keep the buffer.
-                Some((OpCode::Control(Control::Ping), payload)) => self.ping = Some(Bytes::copy_from_slice(&payload)),
+                Some((OpCode::Control(Control::Ping), payload)) => {
+                    self.ping = Some(Bytes::copy_from_slice(&payload))
+                }
                 Some((OpCode::Control(_), _)) => {}
                 None => {
                     let mut space = [MaybeUninit::uninit(); READ_BYTES];
@@ -186,7 +225,11 @@ impl<T: AsyncWrite + Unpin> Sink<Frame> for SessionSocket<T> {
     type Error = LinkClosed;
 
     fn poll_ready(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), LinkClosed>> {
-        if self.unsent.get_ref().len() < WRITE_BYTES { Poll::Ready(Ok(())) } else { self.poll_flush(context) }
+        if self.unsent.get_ref().len() < WRITE_BYTES {
+            Poll::Ready(Ok(()))
+        } else {
+            self.poll_flush(context)
+        }
     }
 
     fn start_send(mut self: Pin<&mut Self>, frame: Frame) -> Result<(), LinkClosed> {
@@ -202,10 +245,15 @@ impl<T: AsyncWrite + Unpin> Sink<Frame> for SessionSocket<T> {
         }
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), LinkClosed>> {
+    fn poll_flush(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), LinkClosed>> {
         let Self { connection, unsent, .. } = &mut *self;
         while unsent.has_remaining() {
-            match ready!(Pin::new(&mut *connection).poll_write(context, unsent.chunk())).map_err(closed)? {
+            match ready!(Pin::new(&mut *connection).poll_write(context, unsent.chunk()))
+                .map_err(closed)?
+            {
                 0 => return Poll::Ready(Err(LinkClosed)),
                 written => unsent.advance(written),
             }
@@ -214,9 +262,15 @@ impl<T: AsyncWrite + Unpin> Sink<Frame> for SessionSocket<T> {
         Pin::new(connection).poll_flush(context).map_err(closed)
     }
 
-    fn poll_close(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), LinkClosed>> {
+    fn poll_close(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), LinkClosed>> {
         if !std::mem::replace(&mut self.is_closed, true) {
-            self.append(OpCode::Control(Control::Close), &u16::from(CloseCode::Normal).to_be_bytes())?;
+            self.append(
+                OpCode::Control(Control::Close),
+                &u16::from(CloseCode::Normal).to_be_bytes(),
+            )?;
         }
         self.poll_flush(context)
     }

@@ -1,4 +1,5 @@
-//! The tail of the event log that all streams of this server share: an event is encoded once. Knows nothing of single streams.
+//! The tail of the event log that all streams of this server share: an event is encoded once. Knows
+//! nothing of single streams.
 
 use std::{
     sync::{Arc, PoisonError, RwLock, RwLockWriteGuard},
@@ -24,10 +25,12 @@ use swell_raft::{FeedItem, Node, View};
 /// Bounds of the tail: a minute of a busy cluster.
 const TAIL_EVENTS_MAX: usize = 10_000;
 const TAIL_BYTES_MAX: usize = 8 << 20;
-/// How many streams read the database at the same time; the others wait in turn. Few, so that hundreds of streams that start at the
-/// oldest event cannot starve requests of processors or blocking threads.
+/// How many streams read the database at the same time; the others wait in turn. Few, so that
+/// hundreds of streams that start at the oldest event cannot starve requests of processors or
+/// blocking threads.
 const DATABASE_READS_MAX: usize = 2;
-/// Streams wake up no more often than this, unless the tail is behind: each wake-up is one for every stream.
+/// Streams wake up no more often than this, unless the tail is behind: each wake-up is one for
+/// every stream.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(50);
 /// Most batches that are taken in between two announcements.
 const FEED_ITEMS_MAX: usize = 1024;
@@ -61,7 +64,11 @@ impl SharedEventTail {
         let newest = watch::Sender::new(*node.last_event().borrow());
         let tail = Arc::new(Tail { events: RwLock::new(None), newest });
         let follower = tokio::spawn(follow(node, Arc::clone(&tail))).abort_handle();
-        Self(Arc::new(Shared { tail, database_reads: Semaphore::new(DATABASE_READS_MAX), follower }))
+        Self(Arc::new(Shared {
+            tail,
+            database_reads: Semaphore::new(DATABASE_READS_MAX),
+            follower,
+        }))
     }
 
     /// Changes after the tail serves a new event.
@@ -125,12 +132,16 @@ impl Tail {
         // After a failure, streams read the database until the feed starts over.
         *self.events() = None;
         let cluster = tokio::task::spawn_blocking(move || Cluster::load(&view)).await.ok()?;
-        let last = cluster.inspect_err(|error| tracing::error!(%error, "failed to start the event tail")).ok()?.last_event;
+        let last = cluster
+            .inspect_err(|error| tracing::error!(%error, "failed to start the event tail"))
+            .ok()?
+            .last_event;
         *self.events() = Some(empty_after(last));
         Some(last)
     }
 
-    /// Takes a batch in, and returns its newest event. Nothing is encoded or kept while no stream is open.
+    /// Takes a batch in, and returns its newest event. Nothing is encoded or kept while no stream
+    /// is open.
     fn update(&self, batch: &AppliedBatch) -> Option<EventSeq> {
         let last = batch.events.last()?.seq;
         match self.events().as_mut() {

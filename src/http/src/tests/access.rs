@@ -22,7 +22,10 @@ fn concrete(path: &str) -> String {
         .replace("{digest}", &digest)
         .replace("{id}", id)
         .replace("{release}", "shop@9");
-    path.replace("{name}", "shop").replace("{repository}", "shop").replace("{*rest}", "info/refs").replace("{*path}", "fleet")
+    path.replace("{name}", "shop")
+        .replace("{repository}", "shop")
+        .replace("{*rest}", "info/refs")
+        .replace("{*path}", "fleet")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,19 +35,39 @@ async fn request_without_valid_token_is_refused_except_for_health_document_and_p
     for rule in rules().into_iter().filter(|rule| rule.path != "/v1/browser-sessions") {
         let method = rule.method.clone();
         for token in [None, Some("swell_admin_0000"), Some("")] {
-            let request = server.client.request(method.clone(), format!("{}{}", server.base, concrete(&rule.path)));
-            let request = token.into_iter().fold(request, |request, token| request.bearer_auth(token));
+            let request = server
+                .client
+                .request(method.clone(), format!("{}{}", server.base, concrete(&rule.path)));
+            let request =
+                token.into_iter().fold(request, |request, token| request.bearer_auth(token));
             let response = request.send().await.unwrap();
             if rule.needs == Needs::Nothing {
                 assert_eq!(response.status(), StatusCode::OK, "{} {}", rule.method, rule.path);
                 continue;
             }
-            assert_eq!(response.status(), StatusCode::UNAUTHORIZED, "{} {}", rule.method, rule.path);
+            assert_eq!(
+                response.status(),
+                StatusCode::UNAUTHORIZED,
+                "{} {}",
+                rule.method,
+                rule.path
+            );
             if rule.needs != Needs::Signature {
                 let challenge = response.headers()[WWW_AUTHENTICATE].to_str().unwrap().to_owned();
-                assert!(challenge.starts_with(if rule.needs == Needs::Git { "Basic" } else { "Bearer" }), "{challenge}");
+                assert!(
+                    challenge.starts_with(if rule.needs == Needs::Git {
+                        "Basic"
+                    } else {
+                        "Bearer"
+                    }),
+                    "{challenge}"
+                );
             }
-            assert_problem(StatusCode::UNAUTHORIZED, &response.json().await.unwrap(), "unauthorized");
+            assert_problem(
+                StatusCode::UNAUTHORIZED,
+                &response.json().await.unwrap(),
+                "unauthorized",
+            );
         }
     }
 }
@@ -54,11 +77,15 @@ async fn role_is_refused_what_it_may_not_do() {
     let server = Server::start().await;
     let before = *server.node.last_event().borrow();
     for rule in rules().iter().filter(|rule| {
-        let changes_nothing = ["/v1/plans", "/v1/sign-in-links", "/v1/browser-sessions"].contains(&rule.path.as_str());
-        rule.method != Method::GET && !changes_nothing && !matches!(rule.needs, Needs::Git | Needs::Signature)
+        let changes_nothing = ["/v1/plans", "/v1/sign-in-links", "/v1/browser-sessions"]
+            .contains(&rule.path.as_str());
+        rule.method != Method::GET
+            && !changes_nothing
+            && !matches!(rule.needs, Needs::Git | Needs::Signature)
     }) {
         let method = rule.method.clone();
-        let (status, body) = answer(server.request(method, &concrete(&rule.path), Role::Viewer)).await;
+        let (status, body) =
+            answer(server.request(method, &concrete(&rule.path), Role::Viewer)).await;
         assert_eq!(status, StatusCode::FORBIDDEN, "{} {}", rule.method, rule.path);
         assert_problem(status, &body, "forbidden");
     }
@@ -74,9 +101,11 @@ async fn role_is_refused_what_it_may_not_do() {
     let push = "/git/shop/info/refs?service=git-receive-pack";
     let (status, _) = answer(server.request(Method::GET, push, Role::Viewer)).await;
     assert_eq!(status, StatusCode::FORBIDDEN, "a viewer may not push");
-    for path in
-        ["/git/shop.git/git-receive%2Dpack", "/git/shop.git/info%2Frefs?service=git-receive-pack", "/git/sh%6Fp/info/refs"]
-    {
+    for path in [
+        "/git/shop.git/git-receive%2Dpack",
+        "/git/shop.git/info%2Frefs?service=git-receive-pack",
+        "/git/sh%6Fp/info/refs",
+    ] {
         let method = if path.contains("info") { Method::GET } else { Method::POST };
         let (status, body) = answer(server.request(method, path, Role::Viewer)).await;
         assert_eq!(status, StatusCode::BAD_REQUEST, "{path} must not be read in two ways");
@@ -85,7 +114,10 @@ async fn role_is_refused_what_it_may_not_do() {
     let environment = server.request(Method::POST, "/v1/environments", Role::Developer);
     assert_eq!(answer(environment).await.0, StatusCode::FORBIDDEN, "policy is the admin's");
     let since = server.node.events().range(before, 100).unwrap();
-    assert!(since.iter().all(|event| event.kind == swell_model::event::EventKind::AccessDenied), "nothing happened");
+    assert!(
+        since.iter().all(|event| event.kind == swell_model::event::EventKind::AccessDenied),
+        "nothing happened"
+    );
 }
 
 /// The other tests follow the table of endpoints, so they would not notice a wrong role in it.
@@ -97,8 +129,11 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
         let is_read = |rule: &crate::Rule| role.is_person() && is_allowed(rule, Role::Viewer);
         let rules = rules().into_iter().filter(|rule| is_allowed(rule, role) && !is_read(rule));
         // Each of these checks that the attempt is live and assigned to the runner.
-        let rules = rules.filter(|rule| role != Role::Runner || !rule.path.starts_with("/v1/attempts/{build}/{attempt}/"));
-        let mut lines: Vec<String> = rules.map(|rule| format!("{} {}", rule.method, rule.path)).collect();
+        let rules = rules.filter(|rule| {
+            role != Role::Runner || !rule.path.starts_with("/v1/attempts/{build}/{attempt}/")
+        });
+        let mut lines: Vec<String> =
+            rules.map(|rule| format!("{} {}", rule.method, rule.path)).collect();
         lines.sort();
         lines
     };
@@ -147,7 +182,10 @@ fn developer_changes_and_machines_reach_only_what_is_listed_here() {
     ];
     assert_eq!(reached(Role::Developer), developer);
     assert_eq!(reached(Role::Agent), agent);
-    assert_eq!(reached(Role::Gateway), ["GET /v1/gateways/session", "GET /v1/whoami", "POST /v1/gateways/certificates"]);
+    assert_eq!(
+        reached(Role::Gateway),
+        ["GET /v1/gateways/session", "GET /v1/whoami", "POST /v1/gateways/certificates"]
+    );
     assert_eq!(reached(Role::Runner), ["GET /v1/runners/session", "GET /v1/whoami"]);
 }
 
@@ -156,16 +194,27 @@ async fn every_documented_endpoint_has_one_rule_and_every_rule_an_endpoint() {
     let document = serde_json::to_value(openapi()).unwrap();
     for (path, item) in document["paths"].as_object().unwrap() {
         for method in item.as_object().unwrap().keys() {
-            let is_this = |rule: &&crate::Rule| rule.path == *path && rule.method.as_str().eq_ignore_ascii_case(method);
+            let is_this = |rule: &&crate::Rule| {
+                rule.path == *path && rule.method.as_str().eq_ignore_ascii_case(method)
+            };
             assert_eq!(rules().iter().filter(is_this).count(), 1, "rules of {method} {path}");
         }
     }
     let server = browsers::with_page().await;
     for rule in rules() {
         let request = server.request(rule.method.clone(), &concrete(&rule.path), Role::Admin);
-        let request = if rule.path == "/v1/events" { request.header("accept", "application/json") } else { request };
+        let request = if rule.path == "/v1/events" {
+            request.header("accept", "application/json")
+        } else {
+            request
+        };
         let (_, body) = answer(request).await;
-        assert!(body["code"] != "no_route" && body["code"] != "no_method", "{} {}: {body}", rule.method, rule.path);
+        assert!(
+            body["code"] != "no_route" && body["code"] != "no_method",
+            "{} {}: {body}",
+            rule.method,
+            rule.path
+        );
     }
 }
 
@@ -189,7 +238,18 @@ async fn token_is_accepted_as_password_only_for_git() {
     let server = Server::start().await;
     let url = format!("{}/git/shop.git/info/refs?service=git-upload-pack", server.base);
     let request = server.client.get(url).basic_auth("ada", Some(server.token(Role::Viewer)));
-    assert_eq!(answer(request).await.0, StatusCode::NOT_FOUND, "the token is good, the repository is not there");
-    let basic = server.client.get(format!("{}/v1/builds", server.base)).basic_auth("ada", Some(server.token(Role::Admin)));
-    assert_eq!(answer(basic).await.0, StatusCode::UNAUTHORIZED, "browsers must not be made to remember the token");
+    assert_eq!(
+        answer(request).await.0,
+        StatusCode::NOT_FOUND,
+        "the token is good, the repository is not there"
+    );
+    let basic = server
+        .client
+        .get(format!("{}/v1/builds", server.base))
+        .basic_auth("ada", Some(server.token(Role::Admin)));
+    assert_eq!(
+        answer(basic).await.0,
+        StatusCode::UNAUTHORIZED,
+        "browsers must not be made to remember the token"
+    );
 }

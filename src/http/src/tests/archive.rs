@@ -17,7 +17,10 @@ use swell_model::{
     archive::{Archivable, ArchiveEntry, ArchiveKind, SealedEntry},
     build::{Build, Cause, Resources},
     cluster::Cluster,
-    command::{ArchiveAction, ArtifactAction, BuildAction, ClusterAction, EnvironmentAction, PipelineAction},
+    command::{
+        ArchiveAction, ArtifactAction, BuildAction, ClusterAction, EnvironmentAction,
+        PipelineAction,
+    },
     event::{EventSeq, Subject},
     pipeline::{Retention, Source},
     release::{Release, release_key},
@@ -47,7 +50,9 @@ async fn canceled(server: &Server, name: &str, count: u8) -> Vec<BuildId> {
             again: false,
             resources: Resources::default(),
         };
-        let Subject::Build(build) = server.apply(request).await.subject else { panic!("not a build") };
+        let Subject::Build(build) = server.apply(request).await.subject else {
+            panic!("not a build")
+        };
         server.apply(BuildAction::Cancel { build, why: None }).await;
         builds.push(build);
     }
@@ -67,7 +72,9 @@ async fn archive(server: &Server, builds: &[BuildId]) {
     let due: Vec<ArchiveEntry> = view.scan(&Scan::all(), 1000).unwrap();
     for id in builds {
         let build: Build = view.get(&key(id.0)).unwrap().unwrap();
-        records.push(ArchivedRecord::new(build.pipeline.clone(), id.0, build.created_at, &build).unwrap());
+        records.push(
+            ArchivedRecord::new(build.pipeline.clone(), id.0, build.created_at, &build).unwrap(),
+        );
         let entry = due.iter().find(|entry| entry.what == Archivable::Build(*id)).unwrap().clone();
         entries.push(SealedEntry { entry, revision: build.revision });
     }
@@ -90,7 +97,9 @@ async fn seal_events(server: &Server) -> EventSeq {
     let sealed = writer.finish().unwrap();
     let (up_to, chain_head) = (sealed.up_to, sealed.head);
     let segment = put(server, sealed.sealed).await;
-    server.apply(ClusterAction::ArchiveEvents { up_to, chain_head, segment, lost_up_to: None }).await;
+    server
+        .apply(ClusterAction::ArchiveEvents { up_to, chain_head, segment, lost_up_to: None })
+        .await;
     up_to
 }
 
@@ -105,7 +114,13 @@ async fn listed_by(server: &Server, path: &str, limit: usize) -> Vec<String> {
     loop {
         let (status, page) = server.get(&format!("{path}&limit={limit}{cursor}")).await;
         assert_eq!(status, StatusCode::OK, "{page}");
-        ids.extend(page["items"].as_array().unwrap().iter().map(|item| item["id"].as_str().unwrap().to_owned()));
+        ids.extend(
+            page["items"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|item| item["id"].as_str().unwrap().to_owned()),
+        );
         match page["next"].as_str() {
             Some(next) => cursor = format!("&cursor={next}"),
             None => return ids,
@@ -154,19 +169,32 @@ async fn sealed_events_are_read_by_pages_streams_and_why() {
     assert_eq!(read.iter().collect::<BTreeSet<_>>().len(), read.len(), "nothing is read twice");
     assert!(read.len() >= all.len() + 2, "what came later follows: {read:?}");
     let (_, sealed) = server.get("/v1/audit/chain").await;
-    let (_, live) = server.get(&format!("/v1/audit/chain?after={}", sealed["up_to"].as_str().unwrap())).await;
+    let (_, live) =
+        server.get(&format!("/v1/audit/chain?after={}", sealed["up_to"].as_str().unwrap())).await;
     assert_eq!(sealed["up_to"], sealed_up_to.to_string());
-    assert_eq!((&sealed["head"], &live["head"]), (&live["previous"], &server.get("/v1/cluster").await.1["event_head"]));
-    let of_build = events_of(&server, &format!("/v1/events?after=0.0&subject=build/{}", builds[0])).await;
+    assert_eq!(
+        (&sealed["head"], &live["head"]),
+        (&live["previous"], &server.get("/v1/cluster").await.1["event_head"])
+    );
+    let of_build =
+        events_of(&server, &format!("/v1/events?after=0.0&subject=build/{}", builds[0])).await;
     assert_eq!(of_build.len(), why["events"].as_array().unwrap().len());
-    assert_eq!(server.get(&format!("/v1/why/{}", builds[0])).await.1, why, "as before they were sealed");
+    assert_eq!(
+        server.get(&format!("/v1/why/{}", builds[0])).await.1,
+        why,
+        "as before they were sealed"
+    );
 
-    let response = server.request(Method::GET, "/v1/events?after=0.0", Role::Viewer).header("accept", "text/event-stream");
+    let response = server
+        .request(Method::GET, "/v1/events?after=0.0", Role::Viewer)
+        .header("accept", "text/event-stream");
     let mut response = response.send().await.unwrap();
     let mut text = String::new();
     let follow = async {
         while text.matches("event: event").count() < read.len() {
-            text += std::str::from_utf8(&response.chunk().await.unwrap().expect("the stream goes on")).unwrap();
+            text +=
+                std::str::from_utf8(&response.chunk().await.unwrap().expect("the stream goes on"))
+                    .unwrap();
         }
     };
     tokio::time::timeout(SOON, follow).await.expect("all events");
@@ -183,7 +211,13 @@ async fn events_of(server: &Server, path: &str) -> Vec<String> {
     loop {
         let (status, page) = server.get(&format!("{from}&limit=3")).await;
         assert_eq!(status, StatusCode::OK, "{page}");
-        seqs.extend(page["items"].as_array().unwrap().iter().map(|item| item["seq"].as_str().unwrap().to_owned()));
+        seqs.extend(
+            page["items"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|item| item["seq"].as_str().unwrap().to_owned()),
+        );
         let Some(next) = page["next"].as_str() else { return seqs };
         from = path.replace("after=0.0", &format!("cursor={next}"));
     }
@@ -197,28 +231,49 @@ async fn new_pipeline_does_not_list_the_archived_builds_of_a_former_one_of_its_n
     server.apply(PipelineAction::Remove { name: "shop".parse().unwrap() }).await;
     // One step deletes the other build, and the next frees the name.
     for _ in 0..2 {
-        server.apply(ClusterAction::CleanUp { subject: Subject::Pipeline("shop".parse().unwrap()) }).await;
+        server
+            .apply(ClusterAction::CleanUp { subject: Subject::Pipeline("shop".parse().unwrap()) })
+            .await;
     }
     let own = canceled(&server, "shop", 2).await;
     archive(&server, &own[..1]).await;
-    assert_eq!(listed(&server, "/v1/builds?pipeline=shop").await, [own[1], own[0]].map(|id| id.to_string()));
-    assert_eq!(server.get("/v1/builds?pipeline=shop&limit=3").await.1["next"], Value::Null, "the list ends with its own builds");
+    assert_eq!(
+        listed(&server, "/v1/builds?pipeline=shop").await,
+        [own[1], own[0]].map(|id| id.to_string())
+    );
+    assert_eq!(
+        server.get("/v1/builds?pipeline=shop&limit=3").await.1["next"],
+        Value::Null,
+        "the list ends with its own builds"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn first_page_of_the_audit_has_the_entries_of_its_subject_however_many_others_are_before_them() {
+async fn first_page_of_the_audit_has_the_entries_of_its_subject_however_many_others_are_before_them()
+ {
     let server = Server::start().await;
     for number in 0..5 {
         server.done("/v1/environments", json!({ "name": format!("other-{number}") })).await;
     }
     server.done("/v1/environments", json!({ "name": "production" })).await;
     // By no person, and so not audited.
-    server.apply(EnvironmentAction::Freeze { name: "production".parse().unwrap(), why: "a test".into() }).await;
+    server
+        .apply(EnvironmentAction::Freeze {
+            name: "production".parse().unwrap(),
+            why: "a test".into(),
+        })
+        .await;
     let changed_at = *server.node.last_event().borrow();
     server.pipeline("site").await;
     let first_page = async || {
-        let (_, page) = server.get("/v1/events?only=audit&subject=environment/production&limit=3").await;
-        page["items"].as_array().unwrap().iter().map(|event| event["kind"].clone()).collect::<Vec<_>>()
+        let (_, page) =
+            server.get("/v1/events?only=audit&subject=environment/production&limit=3").await;
+        page["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|event| event["kind"].clone())
+            .collect::<Vec<_>>()
     };
     assert_eq!(first_page().await, ["environment.created"]);
     while seal_events(&server).await < changed_at {}
@@ -230,7 +285,10 @@ async fn first_page_has_the_events_of_a_release_however_many_others_are_archived
     let server = rollouts::fleet_with(Options::default(), 0).await;
     // More than one request decodes.
     for _ in 0..21 {
-        futures::future::join_all((0..100).map(|_| server.apply(ServerAction::RecordTransfer { server: 1 }))).await;
+        futures::future::join_all(
+            (0..100).map(|_| server.apply(ServerAction::RecordTransfer { server: 1 })),
+        )
+        .await;
     }
     let release = rollouts::release(&server, 1).await;
     let released_at = *server.node.last_event().borrow();
@@ -248,7 +306,11 @@ async fn filtered_list_looks_at_more_archived_records_than_its_limit() {
     archive(&server, &[&shop[..6], &site[..1]].concat()).await;
     for filter in ["state=build-failed", "state=build-failed&pipeline=shop"] {
         let (status, page) = server.get(&format!("/v1/builds?{filter}&limit=1")).await;
-        assert_eq!((status, &page["items"], &page["next"]), (StatusCode::OK, &json!([]), &Value::Null), "{filter}");
+        assert_eq!(
+            (status, &page["items"], &page["next"]),
+            (StatusCode::OK, &json!([]), &Value::Null),
+            "{filter}"
+        );
     }
 }
 
@@ -259,10 +321,24 @@ async fn archive_release(server: &Server, id: &str) {
     archive(server, &[release.build]).await;
     server.apply(ArtifactAction::Abandon { digests: vec![release.artifact] }).await;
     let due: Vec<ArchiveEntry> = server.node.view().scan(&Scan::all(), 1000).unwrap();
-    let entry = due.into_iter().find(|entry| entry.what == Archivable::Release(release.id.clone())).unwrap();
-    let record = ArchivedRecord::new(release.id.pipeline.clone(), release.id.number, release.created_at, &release).unwrap();
+    let entry = due
+        .into_iter()
+        .find(|entry| entry.what == Archivable::Release(release.id.clone()))
+        .unwrap();
+    let record = ArchivedRecord::new(
+        release.id.pipeline.clone(),
+        release.id.number,
+        release.created_at,
+        &release,
+    )
+    .unwrap();
     let segment = put(server, write(ArchiveKind::Releases, vec![record]).unwrap()).await;
-    server.apply(ArchiveAction::ArchiveRecords { entries: vec![SealedEntry { entry, revision: 0 }], segment }).await;
+    server
+        .apply(ArchiveAction::ArchiveRecords {
+            entries: vec![SealedEntry { entry, revision: 0 }],
+            segment,
+        })
+        .await;
     assert!(server.node.view().get::<Release>(&key_of_release).unwrap().is_none());
 }
 
@@ -270,7 +346,8 @@ async fn archive_release(server: &Server, id: &str) {
 async fn archived_releases_are_listed_between_those_in_state_at_every_limit() {
     let server = Server::start().await;
     canceled(&server, "shop", 0).await;
-    let edit = swell_model::pipeline::PipelineEdit { retention_releases: Some(3), ..Default::default() };
+    let edit =
+        swell_model::pipeline::PipelineEdit { retention_releases: Some(3), ..Default::default() };
     server.apply(PipelineAction::Edit { name: "shop".parse().unwrap(), edit }).await;
     server.done("/v1/environments", json!({ "name": "production" })).await;
     let mut releases = Vec::new();
@@ -282,7 +359,11 @@ async fn archived_releases_are_listed_between_those_in_state_at_every_limit() {
     }
     releases.reverse();
     for limit in 1..=9 {
-        assert_eq!(listed_by(&server, "/v1/releases?pipeline=shop", limit).await, releases, "limit {limit}");
+        assert_eq!(
+            listed_by(&server, "/v1/releases?pipeline=shop", limit).await,
+            releases,
+            "limit {limit}"
+        );
     }
 }
 
@@ -304,9 +385,16 @@ async fn newest_events_go_on_into_the_archive_without_a_gap_or_a_repeat() {
         }
     };
     let all = events("").await;
-    let middle = all.iter().find(|event| event["pipeline"] == "site").unwrap()["at"].as_u64().unwrap();
-    for filter in ["", "pipeline=shop", "only=audit", "subject=build/b1", &format!("until={middle}"), &format!("since={middle}")]
-    {
+    let middle =
+        all.iter().find(|event| event["pipeline"] == "site").unwrap()["at"].as_u64().unwrap();
+    for filter in [
+        "",
+        "pipeline=shop",
+        "only=audit",
+        "subject=build/b1",
+        &format!("until={middle}"),
+        &format!("since={middle}"),
+    ] {
         let mut oldest_first = events(filter).await;
         assert!(!oldest_first.is_empty(), "{filter}");
         oldest_first.reverse();

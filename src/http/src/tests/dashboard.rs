@@ -1,4 +1,5 @@
-//! The endpoints that sum up many resources: the overview, the map of the fleet, changes, and what ran at a past time.
+//! The endpoints that sum up many resources: the overview, the map of the fleet, changes, and what
+//! ran at a past time.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
@@ -31,11 +32,21 @@ async fn until(server: &Server, path: &str, shown: impl Fn(&Value) -> Value, exp
 }
 
 async fn attention_becomes(server: &Server, expected: Value) {
-    until(server, "/v1/overview", |overview| each(&overview["attention"], "summary").into(), expected).await;
+    until(
+        server,
+        "/v1/overview",
+        |overview| each(&overview["attention"], "summary").into(),
+        expected,
+    )
+    .await;
 }
 
 fn away(targets: impl IntoIterator<Item = u32>) -> FleetAction {
-    FleetAction::RecordPresence { server: 1, connected: Default::default(), disconnected: targets.into_iter().collect() }
+    FleetAction::RecordPresence {
+        server: 1,
+        connected: Default::default(),
+        disconnected: targets.into_iter().collect(),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,7 +62,13 @@ async fn overview_lists_what_needs_a_person_now_and_forgets_what_was_mended() {
     server.apply(away([0])).await;
     attention_becomes(&server, json!(["shop is unreachable in production", paused])).await;
     assert_eq!(server.get("/v1/overview").await.1["rollouts"][0]["next_step"], Value::Null);
-    server.apply(FleetAction::RecordPresence { server: 1, connected: [0, 1].into(), disconnected: Default::default() }).await;
+    server
+        .apply(FleetAction::RecordPresence {
+            server: 1,
+            connected: [0, 1].into(),
+            disconnected: Default::default(),
+        })
+        .await;
     server.done("/v1/rollouts/r2/resume", json!({})).await;
     attention_becomes(&server, json!([])).await;
 }
@@ -63,20 +80,42 @@ async fn overview_is_paged_and_filtered_by_name() {
         server.pipeline(name).await;
     }
     let page = |overview: &Value| {
-        json!([each(&overview["pipelines"], "name"), overview["next"], overview["pipeline_count"], overview["rollout_count"]])
+        json!([
+            each(&overview["pipelines"], "name"),
+            overview["next"],
+            overview["pipeline_count"],
+            overview["rollout_count"]
+        ])
     };
     until(&server, "/v1/overview?limit=2", page, json!([["blog", "shop"], "shop", 4, 1])).await;
-    until(&server, "/v1/overview?limit=2&cursor=shop", page, json!([["shop-admin", "wiki"], null, 4, 1])).await;
-    until(&server, "/v1/overview?search=HOP&limit=1&cursor=shop", page, json!([["shop-admin"], null, 2, 1])).await;
+    until(
+        &server,
+        "/v1/overview?limit=2&cursor=shop",
+        page,
+        json!([["shop-admin", "wiki"], null, 4, 1]),
+    )
+    .await;
+    until(
+        &server,
+        "/v1/overview?search=HOP&limit=1&cursor=shop",
+        page,
+        json!([["shop-admin"], null, 2, 1]),
+    )
+    .await;
     until(&server, "/v1/overview?pipeline=wiki", page, json!([["wiki"], null, 1, 0])).await;
     let shop = server.get("/v1/overview?pipeline=shop").await.1["pipelines"][0].clone();
-    assert_eq!((&shop["last_build"]["release"], &shop["deployments"][0]["stable"]), (&json!("shop@2"), &json!("shop@1")));
+    assert_eq!(
+        (&shop["last_build"]["release"], &shop["deployments"][0]["stable"]),
+        (&json!("shop@2"), &json!("shop@1"))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn map_has_a_byte_for_each_target_and_sends_only_chunks_that_changed() {
     let server = fleet_with(Options::default(), 4).await;
-    let cells = |map: &Value| json!(STANDARD.decode(map["chunks"][0]["cells"].as_str().unwrap()).unwrap()[..5]);
+    let cells = |map: &Value| {
+        json!(STANDARD.decode(map["chunks"][0]["cells"].as_str().unwrap()).unwrap()[..5])
+    };
     until(&server, "/v1/fleet/map", cells, json!([1, 1, 1, 1, 0])).await;
     release(&server, 1).await;
     server.done("/v1/rollouts", json!({ "pipeline": "shop", "environment": "production" })).await;
@@ -84,12 +123,17 @@ async fn map_has_a_byte_for_each_target_and_sends_only_chunks_that_changed() {
     server.apply(away([1])).await;
     server.done("/v1/targets/web-2/cordon", json!({ "why": "disk" })).await;
     until(&server, "/v1/fleet/map", cells, json!([2, 5, 6, 2, 0])).await;
-    until(&server, "/v1/fleet/map?pipeline=shop", cells, json!([8 + 2, 8 + 5, 8 + 6, 8 + 2, 0])).await;
+    until(&server, "/v1/fleet/map?pipeline=shop", cells, json!([8 + 2, 8 + 5, 8 + 6, 8 + 2, 0]))
+        .await;
 
-    let (map, layout) = (server.get("/v1/fleet/map?pipeline=shop").await.1, server.get("/v1/fleet/layout").await.1);
+    let (map, layout) =
+        (server.get("/v1/fleet/map?pipeline=shop").await.1, server.get("/v1/fleet/layout").await.1);
     assert_eq!((&map["releases"], &map["layout"]), (&json!(["shop@1"]), &layout["tag"]));
     assert_eq!(each(&layout["zones"], "count").iter().filter_map(Value::as_u64).sum::<u64>(), 4);
-    let known = format!("/v1/fleet/map?pipeline=shop&known=00.{}", map["chunks"][0]["tag"].as_str().unwrap());
+    let known = format!(
+        "/v1/fleet/map?pipeline=shop&known=00.{}",
+        map["chunks"][0]["tag"].as_str().unwrap()
+    );
     assert_eq!(server.get(&known).await.1["chunks"], json!([]));
 }
 
@@ -108,7 +152,9 @@ async fn targets_are_found_by_index_and_by_the_start_of_their_names() {
 
 /// A time after every event so far, and before every later one.
 async fn moment(server: &Server) -> u64 {
-    let last = async || server.get("/v1/events?order=newest&limit=1").await.1["items"][0]["at"].as_u64().unwrap();
+    let last = async || {
+        server.get("/v1/events?order=newest&limit=1").await.1["items"][0]["at"].as_u64().unwrap()
+    };
     let at = last().await;
     while last().await == at {
         server.pipeline(&format!("p{}", server.node.view().applied())).await;
@@ -137,7 +183,12 @@ async fn placements_say_what_ran_at_a_past_time() {
         pass_step(&server, "r2").await;
     }
     let deployed = moment(&server).await;
-    let ran = async |at: u64| each(&server.get(&format!("/v1/placements?at={at}&pipeline=shop")).await.1["items"], "summary");
+    let ran = async |at: u64| {
+        each(
+            &server.get(&format!("/v1/placements?at={at}&pipeline=shop")).await.1["items"],
+            "summary",
+        )
+    };
     assert_eq!(ran(before_all).await, [""; 0]);
     assert_eq!(ran(settled).await, ["shop@1"]);
     assert_eq!(ran(first_wave).await, ["wave 1 of 2, from shop@1 to shop@2"]);
@@ -156,13 +207,19 @@ async fn changes_come_newest_first_and_are_filtered_by_time_person_and_pipeline(
     server.done("/v1/rollouts/r2/pause", json!({})).await;
     server.done("/v1/environments/production/freeze", json!({ "why": "sale" })).await;
     let changes = async |query: String| {
-        each(&server.get(&format!("/v1/events?order=newest&only=changes&{query}")).await.1["items"], "summary")
+        each(
+            &server.get(&format!("/v1/events?order=newest&only=changes&{query}")).await.1["items"],
+            "summary",
+        )
     };
     let paused = "The rollout of shop@2 to production was paused";
     assert_eq!(changes("limit=2".into()).await, ["Environment production was frozen", paused]);
     assert_eq!(changes(format!("pipeline=shop&since={}", deployed + 1)).await, [paused]);
-    let earlier =
-        ["The rollout of shop@2 to production was requested", "Release shop@2 is ready", "shop@1 was deployed to production"];
+    let earlier = [
+        "The rollout of shop@2 to production was requested",
+        "Release shop@2 is ready",
+        "shop@1 was deployed to production",
+    ];
     assert_eq!(changes(format!("pipeline=shop&until={deployed}&limit=3")).await, earlier);
     assert_eq!(changes("by=ada&pipeline=shop&limit=2".into()).await, [paused, earlier[0]]);
     assert_eq!(changes("by=grace".into()).await, [""; 0]);
@@ -174,8 +231,17 @@ async fn rollout_names_the_targets_that_it_waits_for() {
     let canary = start_or_reject(&server, "r2").await["waves"][0]["targets"]["names"][0].clone();
     let rollout = Rollout::load(&server.node.view(), "r2".parse().unwrap()).unwrap().unwrap();
     let targets = rollout.plan.waves[0].targets.clone();
-    server.apply(RolloutAction::AssignTargets { rollout: rollout.id, targets, left_out: Default::default() }).await;
-    assert_eq!(server.get("/v1/rollouts/r2").await.1["slowest"], json!([{ "target": canary, "progress": null, "since": null }]));
+    server
+        .apply(RolloutAction::AssignTargets {
+            rollout: rollout.id,
+            targets,
+            left_out: Default::default(),
+        })
+        .await;
+    assert_eq!(
+        server.get("/v1/rollouts/r2").await.1["slowest"],
+        json!([{ "target": canary, "progress": null, "since": null }])
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,7 +249,11 @@ async fn gateways_are_listed_with_their_presence() {
     let server = Server::start().await;
     for id in ["g1", "g2"] {
         server
-            .apply(FleetAction::RegisterGateway { id: GatewayId(id.into()), name: "edge".into(), serves: ServedServices::All })
+            .apply(FleetAction::RegisterGateway {
+                id: GatewayId(id.into()),
+                name: "edge".into(),
+                serves: ServedServices::All,
+            })
             .await;
     }
     let listed = server.get("/v1/gateways").await.1;

@@ -54,7 +54,8 @@ async fn wait_for_an_earlier_attempt_is_not_given_again() {
     let first = server.node.view();
     let more = Resources { cpu_millis: 64_000, ..Resources::asked_by(&Default::default()) };
     end_attempt(&server, 1, AttemptEnd::Lost(LossReason::NeedsMore(more))).await;
-    let asked = [first, server.node.view()].map(|view| (view.get::<Build>(&key(1_u64)).unwrap().unwrap(), view));
+    let asked = [first, server.node.view()]
+        .map(|view| (view.get::<Build>(&key(1_u64)).unwrap().unwrap(), view));
     // One right after the other, while the first answer is kept.
     let waits = Waits::new(server.sessions.clone());
     let [before, after] = asked.map(|(build, view)| waits.of_builds(&view, &[build]).unwrap());
@@ -80,7 +81,10 @@ async fn exhausted_build_says_how_to_retry_it() {
     let (_, why) = server.get("/v1/why/b1").await;
     assert!(why["summary"].as_str().unwrap().contains("on every attempt"), "{why}");
     assert!(why["hint"].as_str().unwrap().contains("`swell retry b1`"), "{why}");
-    assert!(why["build"]["attempts"][0]["failure"]["hint"].as_str().unwrap().contains("is retried"), "{why}");
+    assert!(
+        why["build"]["attempts"][0]["failure"]["hint"].as_str().unwrap().contains("is retried"),
+        "{why}"
+    );
 }
 
 /// A server whose only target runs `shop@1`, with the rollout `r2` of `shop@2` begun.
@@ -122,18 +126,41 @@ async fn rollout_that_could_not_go_back_names_the_targets_and_their_way_out() {
     for (is_reported, hint) in [(true, "free some space"), (false, "`swell why shop`")] {
         let server = second_deploy().await;
         let (rollout, gate, verdict) = (RolloutId(2), Gate::Convergence, Verdict::Fail);
-        server.apply(RolloutAction::AssignTargets { rollout, targets: [0].into(), left_out: Default::default() }).await;
+        server
+            .apply(RolloutAction::AssignTargets {
+                rollout,
+                targets: [0].into(),
+                left_out: Default::default(),
+            })
+            .await;
         report_failure(&server, "shop@2", AssignedBy::Change(rollout), "correct the release").await;
         server
-            .apply(RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate, verdict, evidence: evidence(verdict) })
+            .apply(RolloutAction::RecordVerdict {
+                rollout,
+                wave: 0,
+                step: 0,
+                gate,
+                verdict,
+                evidence: evidence(verdict),
+            })
             .await;
         server.apply(RolloutAction::RevertTargets { rollout, targets: [0].into() }).await;
         if is_reported {
             report_failure(&server, "shop@1", AssignedBy::Revert(rollout), hint).await;
         }
         let elapsed = Millis::from_secs(86_400);
-        server.apply(RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned: 2, elapsed }).await;
-        server.apply(RolloutAction::FinishRollback { rollout, unreachable: Default::default() }).await;
+        server
+            .apply(RolloutAction::RecordElapsed {
+                rollout,
+                wave: 0,
+                step: 0,
+                targets_assigned: 2,
+                elapsed,
+            })
+            .await;
+        server
+            .apply(RolloutAction::FinishRollback { rollout, unreachable: Default::default() })
+            .await;
         let (_, why) = server.get("/v1/why/r2").await;
         let summary = why["summary"].as_str().unwrap();
         assert!(
@@ -150,7 +177,10 @@ async fn deployment_with_an_open_deploy_shows_the_release_that_a_rollback_takes(
     let server = second_deploy().await;
     let (_, deployments) = server.get("/v1/deployments").await;
     let rollback = server.done("/v1/rollbacks", json!({ "pipeline": "shop" })).await;
-    assert_eq!((&deployments["items"][0]["former"], &rollback["release"]), (&json!("shop@1"), &json!("shop@1")));
+    assert_eq!(
+        (&deployments["items"][0]["former"], &rollback["release"]),
+        (&json!("shop@1"), &json!("shop@1"))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,7 +199,9 @@ async fn request_that_read_a_rollout_before_its_pause_leaves_no_old_wait_behind(
 #[tokio::test(flavor = "multi_thread")]
 async fn deployments_of_a_pipeline_are_listed_without_reading_those_of_others() {
     let server = fleet_with(Options::default(), 1).await;
-    server.done("/v1/environments", json!({ "name": "staging", "selector": { "tier": "staging" } })).await;
+    server
+        .done("/v1/environments", json!({ "name": "staging", "selector": { "tier": "staging" } }))
+        .await;
     let labels = [("tier".to_owned(), "staging".to_owned())].into();
     server.apply(FleetAction::Join { info: TargetInfo { labels, ..info(90) } }).await;
     release(&server, 1).await;
@@ -177,22 +209,39 @@ async fn deployments_of_a_pipeline_are_listed_without_reading_those_of_others() 
     let path = format!("/v1/pipelines/store/artifacts?commit={:040x}&file_bytes={}", 1, FILE.len());
     let body = [FILE.as_bytes(), &packed(server.dir.path(), "store")].concat();
     answer(server.request(Method::POST, &path, Role::Developer).body(body)).await;
-    for (pipeline, environment) in [("shop", "production"), ("shop", "staging"), ("store", "staging")] {
-        server.done("/v1/rollouts", json!({ "pipeline": pipeline, "environment": environment })).await;
+    for (pipeline, environment) in
+        [("shop", "production"), ("shop", "staging"), ("store", "staging")]
+    {
+        server
+            .done("/v1/rollouts", json!({ "pipeline": pipeline, "environment": environment }))
+            .await;
     }
     let (_, first) = server.get("/v1/deployments?pipeline=shop&limit=1").await;
-    assert_eq!((&first["items"][0]["environment"], &first["next"]), (&json!("production"), &json!("production/shop")));
-    let (_, last) = server.get("/v1/deployments?pipeline=shop&limit=1&cursor=production/shop").await;
-    assert_eq!((&last["items"][0]["environment"], &last["next"]), (&json!("staging"), &Value::Null));
+    assert_eq!(
+        (&first["items"][0]["environment"], &first["next"]),
+        (&json!("production"), &json!("production/shop"))
+    );
+    let (_, last) =
+        server.get("/v1/deployments?pipeline=shop&limit=1&cursor=production/shop").await;
+    assert_eq!(
+        (&last["items"][0]["environment"], &last["next"]),
+        (&json!("staging"), &Value::Null)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plan_that_the_policy_gives_a_first_wave_is_called_a_canary() {
     let server = fleet_with(Options::default(), 3).await;
     server.done("/v1/environments", json!({ "name": "strict", "max_first_wave": "1" })).await;
-    let file = FILE.replace("production", "strict").replace("waves = [1, \"50%\", \"100%\"]", "strategy = \"rolling\"");
+    let file = FILE
+        .replace("production", "strict")
+        .replace("waves = [1, \"50%\", \"100%\"]", "strategy = \"rolling\"");
     let (status, build) = push(&server, 1, &file, packed(server.dir.path(), "release 1")).await;
     assert_eq!(status, StatusCode::CREATED, "{build}");
-    let plan = server.done("/v1/plans", json!({ "pipeline": "shop", "environment": "strict" })).await;
-    assert_eq!((&plan["waves"][0]["targets"]["count"], &plan["settings"]["strategy"]), (&json!(1), &json!("canary")));
+    let plan =
+        server.done("/v1/plans", json!({ "pipeline": "shop", "environment": "strict" })).await;
+    assert_eq!(
+        (&plan["waves"][0]["targets"]["count"], &plan["settings"]["strategy"]),
+        (&json!(1), &json!("canary"))
+    );
 }

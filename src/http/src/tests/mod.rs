@@ -1,5 +1,5 @@
-//! The API as its clients meet it: a real server on loopback with a real node, in a folder of its own. Table of contents, and the
-//! server that every test starts.
+//! The API as its clients meet it: a real server on loopback with a real node, in a folder of its
+//! own. Table of contents, and the server that every test starts.
 
 mod abuse;
 mod access;
@@ -82,11 +82,17 @@ impl Server {
     pub async fn with(options: Options) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(swell_raft::Options::new(dir.path().join("raft"), 1)).await.unwrap();
-        let content: Arc<dyn ContentStore> =
-            Arc::new(Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap());
+        let content: Arc<dyn ContentStore> = Arc::new(
+            Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap(),
+        );
         let (sessions, logs) = (Arc::new(Sessions::default()), Arc::new(Logs::default()));
-        let push_sink = RaftPushSink { node: node.clone(), proposer: Arc::new(node.clone()), content: Arc::clone(&content) };
-        let hosted = HostedRepositories::open(dir.path().join("git"), Arc::new(push_sink)).await.unwrap();
+        let push_sink = RaftPushSink {
+            node: node.clone(),
+            proposer: Arc::new(node.clone()),
+            content: Arc::clone(&content),
+        };
+        let hosted =
+            HostedRepositories::open(dir.path().join("git"), Arc::new(push_sink)).await.unwrap();
         let api = Api {
             backups: None,
             node: node.clone(),
@@ -108,7 +114,8 @@ impl Server {
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
         let serving = tokio::spawn(serve(vec![listener], api, async { drop(stopped.await) }));
         let client = reqwest::Client::new();
-        let server = Self { base, node, content, sessions, logs, client, dir, serving, stop: Some(stop) };
+        let server =
+            Self { base, node, content, sessions, logs, client, dir, serving, stop: Some(stop) };
         server.leads().await;
         server.create_tokens().await;
         server
@@ -126,8 +133,10 @@ impl Server {
         for role in Role::WITH_TOKEN {
             let grant = match role {
                 Role::Agent => {
-                    let TargetInfo { name, region, zone, labels, address, .. } = swell_model::apply::testing::info(1);
-                    let target = Some(TargetGrant { region, zone, labels, addresses: [address].into() });
+                    let TargetInfo { name, region, zone, labels, address, .. } =
+                        swell_model::apply::testing::info(1);
+                    let target =
+                        Some(TargetGrant { region, zone, labels, addresses: [address].into() });
                     Grant { target, ..Grant::new(role, name.as_str()) }
                 }
                 Role::Gateway => Grant::new(role, "edge-1"),
@@ -135,7 +144,13 @@ impl Server {
                 _ => Grant::new(role, "ada"),
             };
             let hash = swell_security::tokens::hash(&self.token(role));
-            self.apply(TokenAction::Create { hash, grant: Box::new(grant), lifetime: default_lifetime(role), why: None }).await;
+            self.apply(TokenAction::Create {
+                hash,
+                grant: Box::new(grant),
+                lifetime: default_lifetime(role),
+                why: None,
+            })
+            .await;
         }
     }
 
@@ -144,7 +159,10 @@ impl Server {
     }
 
     pub fn request(&self, method: Method, path: &str, role: Role) -> RequestBuilder {
-        self.client.request(method, format!("{}{path}", self.base)).bearer_auth(self.token(role)).timeout(SOON)
+        self.client
+            .request(method, format!("{}{path}", self.base))
+            .bearer_auth(self.token(role))
+            .timeout(SOON)
     }
 
     pub async fn get(&self, path: &str) -> (StatusCode, Value) {
@@ -163,7 +181,11 @@ impl Server {
     }
 
     pub async fn pipeline(&self, name: &str) -> Value {
-        self.done("/v1/pipelines", serde_json::json!({ "name": name, "source": { "remote": "https://git.example/x" } })).await
+        self.done(
+            "/v1/pipelines",
+            serde_json::json!({ "name": name, "source": { "remote": "https://git.example/x" } }),
+        )
+        .await
     }
 
     /// What an actor would propose.
@@ -232,7 +254,10 @@ impl SessionSink for Sessions {
         Box::pin(async { self.series.lock().unwrap().clone() })
     }
 
-    fn spreads(&self, _: Option<RolloutId>) -> BoxFuture<'_, std::collections::BTreeMap<RolloutId, Spread>> {
+    fn spreads(
+        &self,
+        _: Option<RolloutId>,
+    ) -> BoxFuture<'_, std::collections::BTreeMap<RolloutId, Spread>> {
         Box::pin(async { Default::default() })
     }
 
@@ -244,14 +269,19 @@ impl SessionSink for Sessions {
         [GatewayId("g1".into())].into()
     }
 
-    fn runner<'s>(&'s self, _: RunnerName, link: &'s mut Link<RunnerToServer, ServerToRunner>) -> BoxFuture<'s, ()> {
+    fn runner<'s>(
+        &'s self,
+        _: RunnerName,
+        link: &'s mut Link<RunnerToServer, ServerToRunner>,
+    ) -> BoxFuture<'s, ()> {
         Box::pin(async { while link.incoming.next().await.is_some() {} })
     }
 
     fn agent<'s>(&'s self, link: &'s mut Link<AgentToServer, ServerToAgent>) -> BoxFuture<'s, ()> {
         let mut serving = Box::pin(async move {
             while let Some(said) = link.incoming.next().await {
-                let end = matches!(&said, AgentToServer::Report { reports, .. } if reports.is_empty());
+                let end =
+                    matches!(&said, AgentToServer::Report { reports, .. } if reports.is_empty());
                 self.received.lock().unwrap().push(format!("{said:?}"));
                 if end || link.outgoing.send(ServerToAgent::Heartbeat).await.is_err() {
                     return;
@@ -265,10 +295,18 @@ impl SessionSink for Sessions {
     }
 
     fn request_logs(&self, target: u32, request: LogRequest) -> bool {
-        self.log_requests.lock().unwrap().as_ref().is_some_and(|requests| requests.try_send((target, request)).is_ok())
+        self.log_requests
+            .lock()
+            .unwrap()
+            .as_ref()
+            .is_some_and(|requests| requests.try_send((target, request)).is_ok())
     }
 
-    fn gateway<'s>(&'s self, hello: GatewayHello, link: &'s mut Link<GatewayToServer, ServerToGateway>) -> BoxFuture<'s, ()> {
+    fn gateway<'s>(
+        &'s self,
+        hello: GatewayHello,
+        link: &'s mut Link<GatewayToServer, ServerToGateway>,
+    ) -> BoxFuture<'s, ()> {
         Box::pin(async move {
             self.received.lock().unwrap().push(hello.name);
             link.outgoing.send(ServerToGateway::Heartbeat).await.unwrap();

@@ -1,4 +1,5 @@
-//! The OpenAPI document is compared with a snapshot. `UPDATE_OPENAPI=1 cargo test -p swell-http openapi` updates it.
+//! The OpenAPI document is compared with a snapshot.
+//! `UPDATE_OPENAPI=1 cargo test -p swell-http openapi` updates it.
 
 use super::*;
 use crate::openapi;
@@ -23,7 +24,8 @@ fn openapi_document_matches_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn openapi_document_is_served_with_etag_and_resolvable_references() {
     let server = Server::start().await;
-    let (status, document) = answer(server.client.get(format!("{}/openapi.json", server.base))).await;
+    let (status, document) =
+        answer(server.client.get(format!("{}/openapi.json", server.base))).await;
     assert_eq!(status, StatusCode::OK);
     let mut references = Vec::new();
     collect_references(&document, &mut references);
@@ -37,10 +39,17 @@ async fn openapi_document_is_served_with_etag_and_resolvable_references() {
     assert!(operation["security"].is_array());
 
     let url = format!("{}/openapi.json", server.base);
-    let tag = server.client.get(&url).send().await.unwrap().headers()["etag"].to_str().unwrap().to_owned();
-    for (tags, status) in [(tag.as_str(), StatusCode::NOT_MODIFIED), ("\"other\"", StatusCode::OK)] {
+    let tag = server.client.get(&url).send().await.unwrap().headers()["etag"]
+        .to_str()
+        .unwrap()
+        .to_owned();
+    for (tags, status) in [(tag.as_str(), StatusCode::NOT_MODIFIED), ("\"other\"", StatusCode::OK)]
+    {
         let response = server.client.get(&url).header("if-none-match", tags).send().await.unwrap();
-        assert_eq!((response.status(), response.headers()["etag"].to_str().unwrap()), (status, tag.as_str()));
+        assert_eq!(
+            (response.status(), response.headers()["etag"].to_str().unwrap()),
+            (status, tag.as_str())
+        );
     }
 }
 
@@ -49,13 +58,24 @@ fn inputs_have_patterns_and_bounds_and_what_is_created_has_links() {
     let document = openapi();
     for (path, item) in document["paths"].as_object().unwrap() {
         let operations = item.as_object().unwrap().values();
-        for parameter in operations.filter_map(|operation| operation["parameters"].as_array()).flatten() {
-            let is_bounded = ["pattern", "maximum", "enum"].iter().any(|keyword| parameter["schema"].get(keyword).is_some());
+        for parameter in
+            operations.filter_map(|operation| operation["parameters"].as_array()).flatten()
+        {
+            let is_bounded = ["pattern", "maximum", "enum"]
+                .iter()
+                .any(|keyword| parameter["schema"].get(keyword).is_some());
             let needs_bound = parameter["in"] == "path" || parameter["schema"]["type"] == "integer";
-            assert!(is_bounded || !needs_bound, "add {} of {path} to constraints.rs", parameter["name"]);
+            assert!(
+                is_bounded || !needs_bound,
+                "add {} of {path} to constraints.rs",
+                parameter["name"]
+            );
         }
     }
-    assert_eq!(document["components"]["schemas"]["CreateRollout"]["properties"]["environment"]["maxLength"], 63);
+    assert_eq!(
+        document["components"]["schemas"]["CreateRollout"]["properties"]["environment"]["maxLength"],
+        63
+    );
     let links = &document["paths"]["/v1/rollouts"]["post"]["responses"]["201"]["links"];
     assert_eq!(links["getRollout"]["parameters"]["id"], "$response.body#/id");
 }
@@ -76,7 +96,8 @@ fn each_operation_has_an_id_of_its_own_made_of_a_verb_and_a_noun() {
     let document = openapi();
     let paths = document["paths"].as_object().unwrap();
     let operations = paths.values().flat_map(|path| path.as_object().unwrap().values());
-    let mut ids: Vec<&str> = operations.filter_map(|operation| operation["operationId"].as_str()).collect();
+    let mut ids: Vec<&str> =
+        operations.filter_map(|operation| operation["operationId"].as_str()).collect();
     let is_camel_case = |id: &&str| {
         id.starts_with(|first: char| first.is_ascii_lowercase())
             && id.contains(|c: char| c.is_ascii_uppercase())

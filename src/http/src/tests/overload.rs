@@ -1,4 +1,5 @@
-//! A server whose sessions and downloads are all taken, beset by connections that say nothing: changes are still made.
+//! A server whose sessions and downloads are all taken, beset by connections that say nothing:
+//! changes are still made.
 
 use std::time::Instant;
 
@@ -22,15 +23,21 @@ use swell_model::{apply::testing::FILE, digest::Digest};
 const WITHOUT_WAITING: Duration = Duration::from_secs(5);
 
 async fn session(server: &Server, path: &str, role: Role) -> Result<impl Sized + use<>, Error> {
-    let mut request = format!("ws{}{path}", server.base.trim_start_matches("http")).into_client_request().unwrap();
-    request.headers_mut().insert("authorization", format!("Bearer {}", server.token(role)).parse().unwrap());
+    let mut request = format!("ws{}{path}", server.base.trim_start_matches("http"))
+        .into_client_request()
+        .unwrap();
+    request
+        .headers_mut()
+        .insert("authorization", format!("Bearer {}", server.token(role)).parse().unwrap());
     tokio_tungstenite::connect_async(request).await.map(|(socket, _)| socket)
 }
 
 /// A connection on which a download was asked for and is not read.
 async fn stuck_download(server: &Server, token: &str, digest: &str) -> TcpStream {
     let mut stream = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
-    let request = format!("GET /v1/artifacts/{digest}/content HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\n\r\n");
+    let request = format!(
+        "GET /v1/artifacts/{digest}/content HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\n\r\n"
+    );
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut status = [0; 12];
     stream.read_exact(&mut status).await.unwrap();
@@ -44,13 +51,15 @@ async fn large_artifact(server: &Server) -> String {
     std::fs::create_dir_all(tree.join("bin")).unwrap();
     std::fs::write(tree.join("bin/web"), "web").unwrap();
     // Incompressible.
-    let noise: Vec<u8> = (0..1_u64 << 19).flat_map(|block| Digest::of(&block.to_le_bytes()).0).collect();
+    let noise: Vec<u8> =
+        (0..1_u64 << 19).flat_map(|block| Digest::of(&block.to_le_bytes()).0).collect();
     std::fs::write(tree.join("noise"), noise).unwrap();
     let mut archive = Vec::new();
     pack(&tree, &mut archive, PackOptions { mtime_secs: 1 }).unwrap();
     let (status, build) = rollouts::push(server, 9, FILE, archive).await;
     assert_eq!(status, StatusCode::CREATED, "{build}");
-    let (_, release) = server.get(&format!("/v1/releases/{}", build["release"].as_str().unwrap())).await;
+    let (_, release) =
+        server.get(&format!("/v1/releases/{}", build["release"].as_str().unwrap())).await;
     release["artifact"].as_str().unwrap().to_owned()
 }
 
@@ -62,25 +71,39 @@ fn assert_busy(status: StatusCode, retry_after: Option<&hyper::header::HeaderVal
 #[tokio::test(flavor = "multi_thread")]
 async fn rollout_is_aborted_while_sessions_downloads_and_silent_connections_take_all_places() {
     let limits = Limits { agents: 2, gateways: 1, contents: 2, waiting: 16, ..Limits::default() };
-    let server = rollouts::fleet_with(Options { limits, head_timeout: SOON, ..Options::default() }, 2).await;
+    let server =
+        rollouts::fleet_with(Options { limits, head_timeout: SOON, ..Options::default() }, 2).await;
     let release = rollouts::release(&server, 1).await;
     let request = json!({ "pipeline": "shop", "environment": "production", "release": release, "why": "now" });
     let rollout = server.done("/v1/rollouts", request).await;
     assert_eq!(rollout["ended"], false);
 
     let digest = large_artifact(&server).await;
-    let agent = server.done("/v1/tokens", json!({ "name": "web-0", "role": "agent", "labels": { "tier": "production" } })).await;
+    let agent = server
+        .done(
+            "/v1/tokens",
+            json!({ "name": "web-0", "role": "agent", "labels": { "tier": "production" } }),
+        )
+        .await;
     let token = agent["token"].as_str().unwrap();
-    let _downloads = [stuck_download(&server, token, &digest).await, stuck_download(&server, token, &digest).await];
+    let _downloads = [
+        stuck_download(&server, token, &digest).await,
+        stuck_download(&server, token, &digest).await,
+    ];
     let path = format!("/v1/artifacts/{digest}/content");
     let refused = server.request(Method::GET, &path, Role::Agent).send().await.unwrap();
     assert_busy(refused.status(), refused.headers().get("retry-after"));
 
-    let agents = join_all((0..2).map(|_| session(&server, "/v1/agents/session", Role::Agent))).await;
+    let agents =
+        join_all((0..2).map(|_| session(&server, "/v1/agents/session", Role::Agent))).await;
     let _agents: Vec<_> = agents.into_iter().map(Result::unwrap).collect();
     let _gateway = session(&server, "/v1/gateways/session", Role::Gateway).await.unwrap();
-    for (path, role) in [("/v1/agents/session", Role::Agent), ("/v1/gateways/session", Role::Gateway)] {
-        let Err(Error::Http(refused)) = session(&server, path, role).await else { panic!("{path} was not refused") };
+    for (path, role) in
+        [("/v1/agents/session", Role::Agent), ("/v1/gateways/session", Role::Gateway)]
+    {
+        let Err(Error::Http(refused)) = session(&server, path, role).await else {
+            panic!("{path} was not refused")
+        };
         assert_busy(refused.status(), refused.headers().get("retry-after"));
     }
 
@@ -96,7 +119,8 @@ async fn rollout_is_aborted_while_sessions_downloads_and_silent_connections_take
     .await;
     let abort = format!("/v1/rollouts/{}/abort", rollout["id"].as_str().unwrap());
     let began = Instant::now();
-    let aborted = tokio::time::timeout(WITHOUT_WAITING, server.done(&abort, json!({ "why": "wrong" }))).await;
+    let aborted =
+        tokio::time::timeout(WITHOUT_WAITING, server.done(&abort, json!({ "why": "wrong" }))).await;
     assert_eq!(aborted.expect("the rollout can be aborted")["ended"], true);
     println!("aborted after {} ms", began.elapsed().as_millis());
     drop(silent);
@@ -121,7 +145,9 @@ async fn place_of_a_session_and_of_a_download_is_free_when_they_end() {
         };
         first = tokio::time::timeout(SOON, free).await.unwrap();
         let free = async {
-            while server.request(Method::GET, &path, Role::Viewer).send().await.unwrap().status() != StatusCode::OK {
+            while server.request(Method::GET, &path, Role::Viewer).send().await.unwrap().status()
+                != StatusCode::OK
+            {
                 tokio::task::yield_now().await;
             }
         };
@@ -143,9 +169,15 @@ async fn output_of_a_failing_fleet_leaves_pushes_their_places() {
     let mut answer = [0; 12];
     tokio::time::timeout(SOON, stuck.read_exact(&mut answer)).await.unwrap().unwrap();
     assert_eq!(&answer, b"HTTP/1.1 100");
-    let status = async |method, path, role| server.request(method, path, role).body("panic").send().await.unwrap().status();
-    assert_eq!(status(Method::POST, "/v1/blobs", Role::Agent).await, StatusCode::SERVICE_UNAVAILABLE);
-    let fetch = status(Method::GET, "/git/none/info/refs?service=git-upload-pack", Role::Viewer).await;
+    let status = async |method, path, role| {
+        server.request(method, path, role).body("panic").send().await.unwrap().status()
+    };
+    assert_eq!(
+        status(Method::POST, "/v1/blobs", Role::Agent).await,
+        StatusCode::SERVICE_UNAVAILABLE
+    );
+    let fetch =
+        status(Method::GET, "/git/none/info/refs?service=git-upload-pack", Role::Viewer).await;
     assert_eq!(fetch, StatusCode::NOT_FOUND, "git was asked");
 }
 
@@ -154,8 +186,17 @@ async fn caches_and_layers_take_no_place_of_a_push() {
     let limits = Limits { transfers: 0, ..Limits::default() };
     let server = Server::with(Options { limits, ..Options::default() }).await;
     let digest = Digest::default();
-    for path in ["caches/get".to_owned(), format!("layers/{digest}/{digest}/0"), format!("uploads/log/{digest}")] {
-        let (status, body) = answer(server.request(Method::POST, &format!("/v1/attempts/b1/1/{path}"), Role::Runner)).await;
+    for path in [
+        "caches/get".to_owned(),
+        format!("layers/{digest}/{digest}/0"),
+        format!("uploads/log/{digest}"),
+    ] {
+        let (status, body) = answer(server.request(
+            Method::POST,
+            &format!("/v1/attempts/b1/1/{path}"),
+            Role::Runner,
+        ))
+        .await;
         assert_problem(status, &body, "stale_attempt");
     }
 }
@@ -164,7 +205,9 @@ async fn caches_and_layers_take_no_place_of_a_push() {
 async fn secrets_of_a_rollback_wait_for_no_download() {
     let limits = Limits { contents: 0, ..Limits::default() };
     let server = Server::with(Options { limits, ..Options::default() }).await;
-    let (status, body) = answer(server.request(Method::GET, "/v1/agents/secrets/production/shop@1", Role::Agent)).await;
+    let (status, body) =
+        answer(server.request(Method::GET, "/v1/agents/secrets/production/shop@1", Role::Agent))
+            .await;
     assert_problem(status, &body, "forbidden");
 }
 
@@ -186,7 +229,9 @@ async fn idle_connection_gives_way_to_a_new_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn runner_keeps_no_place_with_a_body_that_never_comes() {
-    let server = Server::with(Options { request_timeout: Duration::from_millis(200), ..Options::default() }).await;
+    let server =
+        Server::with(Options { request_timeout: Duration::from_millis(200), ..Options::default() })
+            .await;
     let mut stalled = TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
     let token = server.token(Role::Runner);
     let head = format!(
@@ -194,6 +239,9 @@ async fn runner_keeps_no_place_with_a_body_that_never_comes() {
     );
     stalled.write_all(head.as_bytes()).await.unwrap();
     let mut status = [0; 12];
-    tokio::time::timeout(WITHOUT_WAITING, stalled.read_exact(&mut status)).await.expect("the request is ended").unwrap();
+    tokio::time::timeout(WITHOUT_WAITING, stalled.read_exact(&mut status))
+        .await
+        .expect("the request is ended")
+        .unwrap();
     assert_eq!(&status, b"HTTP/1.1 504");
 }

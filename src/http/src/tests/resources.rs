@@ -25,7 +25,10 @@ async fn wrong_request_is_refused_with_hint() {
     let (status, body) = server.post("/v1/builds", json!({ "pipeline": "Shop" })).await;
     assert_problem(status, &body, "invalid");
     let detail = body["detail"].as_str().unwrap();
-    assert!(detail.starts_with("`Shop` is not a pipeline's name") && !detail.contains("column"), "{body}");
+    assert!(
+        detail.starts_with("`Shop` is not a pipeline's name") && !detail.contains("column"),
+        "{body}"
+    );
     let (status, body) = server.get("/v1/builds?stat=queued").await;
     assert_eq!((status, &body["hint"]), (StatusCode::BAD_REQUEST, &json!("did you mean `state`?")));
     let (status, body) = server.get("/v1/builds?state=sleeping").await;
@@ -40,7 +43,9 @@ async fn wrong_request_is_refused_with_hint() {
     let text = server.request(Method::POST, "/v1/builds", Role::Admin).body("{}");
     let (status, body) = answer(text).await;
     assert_eq!(status, StatusCode::UNSUPPORTED_MEDIA_TYPE, "{body}");
-    let (status, body) = server.post("/v1/repositories", json!({ "name": "x".repeat(crate::input::JSON_BYTES_MAX) })).await;
+    let (status, body) = server
+        .post("/v1/repositories", json!({ "name": "x".repeat(crate::input::JSON_BYTES_MAX) }))
+        .await;
     assert_problem(status, &body, "too_large");
     assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
 }
@@ -84,7 +89,12 @@ async fn builds_are_listed_newest_first_and_filtered() {
     }
     let ids = async |query: &str| {
         let (_, page) = server.get(&format!("/v1/builds{query}")).await;
-        page["items"].as_array().unwrap().iter().map(|build| build["id"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+        page["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|build| build["id"].as_str().unwrap().to_owned())
+            .collect::<Vec<_>>()
     };
     assert_eq!(ids("").await, ["b3", "b2", "b1"]);
     assert_eq!(ids("?pipeline=shop").await, ["b3", "b1"]);
@@ -96,24 +106,39 @@ async fn builds_are_listed_newest_first_and_filtered() {
     assert_eq!((&retried["id"], &retried["state"]), (&json!("b4"), &json!("queued")));
     let (status, body) = server.post("/v1/builds/b4/retry", json!({})).await;
     assert_problem(status, &body, "illegal_transition");
-    let (status, body) = server.post("/v1/builds", json!({ "pipeline": "shop", "ref": "main" })).await;
+    let (status, body) =
+        server.post("/v1/builds", json!({ "pipeline": "shop", "ref": "main" })).await;
     assert_eq!((status, &body["hint"]), (StatusCode::BAD_REQUEST, &json!("name the commit")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn change_with_stale_etag_is_refused() {
     let server = Server::start().await;
-    server.done("/v1/environments", json!({ "name": "production", "min_bake": "5m", "max_first_wave": "10%" })).await;
-    let shown = server.request(Method::GET, "/v1/environments/production", Role::Viewer).send().await.unwrap();
+    server
+        .done(
+            "/v1/environments",
+            json!({ "name": "production", "min_bake": "5m", "max_first_wave": "10%" }),
+        )
+        .await;
+    let shown = server
+        .request(Method::GET, "/v1/environments/production", Role::Viewer)
+        .send()
+        .await
+        .unwrap();
     let tag = shown.headers()[ETAG].to_str().unwrap().to_owned();
     let body: Value = shown.json().await.unwrap();
     assert_eq!((&body["min_bake_ms"], &body["max_first_wave"]), (&json!(300_000), &json!("10%")));
     let freeze = |tag: &str| {
-        let request = server.request(Method::POST, "/v1/environments/production/freeze", Role::Admin);
+        let request =
+            server.request(Method::POST, "/v1/environments/production/freeze", Role::Admin);
         answer(request.header("if-match", tag).json(&json!({ "why": "black friday" })))
     };
     let (status, frozen) = freeze(&tag).await;
-    assert_eq!((status, &frozen["frozen"]["why"]), (StatusCode::OK, &json!("black friday")), "{frozen}");
+    assert_eq!(
+        (status, &frozen["frozen"]["why"]),
+        (StatusCode::OK, &json!("black friday")),
+        "{frozen}"
+    );
     let (status, body) = freeze(&tag).await;
     assert_problem(status, &body, "revision_changed");
     assert_eq!(status, StatusCode::PRECONDITION_FAILED);
@@ -152,12 +177,27 @@ async fn target_whose_agent_is_away_is_disconnected_and_can_be_removed_once_it_i
     server.apply(FleetAction::Join { info: info(0) }).await;
     let all = || (0..1).collect();
     let state = async || {
-        (server.get("/v1/targets").await.1["items"][0]["state"].clone(), server.get("/v1/targets/web-0").await.1["state"].clone())
+        (
+            server.get("/v1/targets").await.1["items"][0]["state"].clone(),
+            server.get("/v1/targets/web-0").await.1["state"].clone(),
+        )
     };
     let both = |state: &str| (json!(state), json!(state));
-    server.apply(FleetAction::RecordPresence { server: 1, connected: all(), disconnected: Default::default() }).await;
+    server
+        .apply(FleetAction::RecordPresence {
+            server: 1,
+            connected: all(),
+            disconnected: Default::default(),
+        })
+        .await;
     assert_eq!(state().await, both("connected"));
-    server.apply(FleetAction::RecordPresence { server: 1, connected: Default::default(), disconnected: all() }).await;
+    server
+        .apply(FleetAction::RecordPresence {
+            server: 1,
+            connected: Default::default(),
+            disconnected: all(),
+        })
+        .await;
     assert_eq!(state().await, both("disconnected"));
     let remove = || answer(server.request(Method::DELETE, "/v1/targets/web-0", Role::Admin));
     let (status, body) = remove().await;
@@ -178,10 +218,16 @@ async fn target_is_removed_by_an_admin_once_it_is_cordoned() {
     assert_problem(status, &body, "not_cordoned");
     assert_eq!(
         (status, &body["hint"]),
-        (StatusCode::CONFLICT, &json!("cordon it first with `swell fleet cordon web-1 --why TEXT`, or wait until it is lost"))
+        (
+            StatusCode::CONFLICT,
+            &json!(
+                "cordon it first with `swell fleet cordon web-1 --why TEXT`, or wait until it is lost"
+            )
+        )
     );
 
-    let shown = server.request(Method::GET, "/v1/targets/web-1", Role::Viewer).send().await.unwrap();
+    let shown =
+        server.request(Method::GET, "/v1/targets/web-1", Role::Viewer).send().await.unwrap();
     let stale = shown.headers()[ETAG].to_str().unwrap().to_owned();
     server.done("/v1/targets/web-1/cordon", json!({ "why": "worn out" })).await;
     let (status, body) = answer(remove(Role::Admin).header("if-match", stale)).await;
@@ -206,7 +252,10 @@ async fn repeated_idempotency_key_repeats_answer_not_change() {
     let server = Server::start().await;
     server.pipeline("shop").await;
     let send = async |path: &str, body: Value| {
-        let request = server.request(Method::POST, path, Role::Developer).header("idempotency-key", "k1").json(&body);
+        let request = server
+            .request(Method::POST, path, Role::Developer)
+            .header("idempotency-key", "k1")
+            .json(&body);
         let response = request.send().await.unwrap();
         let replayed = response.headers().contains_key("idempotency-replayed");
         (response.status(), replayed, response.json::<Value>().await.unwrap())
@@ -222,7 +271,11 @@ async fn repeated_idempotency_key_repeats_answer_not_change() {
     let other = json!({ "pipeline": "shop", "commit": "2".repeat(40), "again": true });
     let (status, _, body) = send("/v1/builds", other).await;
     assert_problem(status, &body, "idempotency_key_reused");
-    assert_eq!(status, StatusCode::UNPROCESSABLE_ENTITY, "another request is not answered with the success of the first");
+    assert_eq!(
+        status,
+        StatusCode::UNPROCESSABLE_ENTITY,
+        "another request is not answered with the success of the first"
+    );
     let (_, builds) = server.get("/v1/builds").await;
     assert_eq!(builds["items"].as_array().unwrap().len(), 1);
 }
@@ -234,14 +287,27 @@ async fn retry_is_answered_after_branch_was_deleted() {
     server.done("/v1/pipelines", json!({ "name": "shop", "source": { "hosted": "shop" } })).await;
     let first: CommitId = "1".repeat(40).parse().unwrap();
     let moved = async |old: Option<&CommitId>, new: Option<&CommitId>| {
-        let update = RefUpdate { name: "refs/heads/topic".into(), old: old.cloned(), new: new.cloned(), is_forced: false };
+        let update = RefUpdate {
+            name: "refs/heads/topic".into(),
+            old: old.cloned(),
+            new: new.cloned(),
+            is_forced: false,
+        };
         let repository = "shop".parse().unwrap();
-        server.apply(RepositoryAction::Push { repository, updates: vec![update], bundle: None }).await;
+        server
+            .apply(RepositoryAction::Push { repository, updates: vec![update], bundle: None })
+            .await;
     };
     moved(None, Some(&first)).await;
     let build = json!({ "pipeline": "shop", "ref": "topic" });
     let send = async || {
-        answer(server.request(Method::POST, "/v1/builds", Role::Developer).header("idempotency-key", "k").json(&build)).await
+        answer(
+            server
+                .request(Method::POST, "/v1/builds", Role::Developer)
+                .header("idempotency-key", "k")
+                .json(&build),
+        )
+        .await
     };
     let (status, made) = send().await;
     assert_eq!(status, StatusCode::CREATED, "{made}");
@@ -253,7 +319,8 @@ async fn retry_is_answered_after_branch_was_deleted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn blob_is_stored_within_size_bounds() {
     let server = Server::start().await;
-    let put = |bytes: Vec<u8>| answer(server.request(Method::POST, "/v1/blobs", Role::Agent).body(bytes));
+    let put =
+        |bytes: Vec<u8>| answer(server.request(Method::POST, "/v1/blobs", Role::Agent).body(bytes));
     let (status, blob) = put(b"panic: no database".to_vec()).await;
     assert_eq!(status, StatusCode::CREATED);
     let (_, text) = server.get(&format!("/v1/blobs/{}", blob["digest"].as_str().unwrap())).await;
@@ -273,7 +340,9 @@ async fn health_and_metrics_report_leader_and_counts() {
     assert_eq!(ready["checks"].as_array().unwrap().len(), 3);
     let (_, text) = server.get("/metrics").await;
     let text = text.as_str().unwrap();
-    for line in ["swell_leader 1", "swell_builds_open{state=\"queued\"} 0", "swell_propose_seconds_count 1"] {
+    for line in
+        ["swell_leader 1", "swell_builds_open{state=\"queued\"} 0", "swell_propose_seconds_count 1"]
+    {
         assert!(text.lines().any(|found| found == line), "{line} in {text}");
     }
     assert!(text.lines().all(|line| line.starts_with("# ") || line.starts_with("swell_")));

@@ -1,4 +1,5 @@
-//! The output of services on its way from agents to a reader, also from agents that answer what nobody asked.
+//! The output of services on its way from agents to a reader, also from agents that answer what
+//! nobody asked.
 
 use reqwest::{Method, StatusCode};
 use serde_json::json;
@@ -25,7 +26,13 @@ async fn deployed(targets: u32) -> (Server, mpsc::Receiver<(u32, LogRequest)>) {
 }
 
 fn page(service: &str, times: impl IntoIterator<Item = u64>, has_more: bool) -> LogPage {
-    let line = |at: u64| ServiceLine { at: Timestamp(at), service: name(service), run: 1, stderr: false, text: at.to_string() };
+    let line = |at: u64| ServiceLine {
+        at: Timestamp(at),
+        service: name(service),
+        run: 1,
+        stderr: false,
+        text: at.to_string(),
+    };
     LogPage { lines: times.into_iter().map(line).collect(), has_more, ..LogPage::default() }
 }
 
@@ -35,11 +42,17 @@ async fn send(server: &Server, ticket: u128, page: &LogPage) -> StatusCode {
 }
 
 async fn open(server: &Server, query: &str, role: Role) -> reqwest::Response {
-    server.request(Method::GET, &format!("/v1/pipelines/shop/logs?{query}"), role).send().await.unwrap()
+    server
+        .request(Method::GET, &format!("/v1/pipelines/shop/logs?{query}"), role)
+        .send()
+        .await
+        .unwrap()
 }
 
 async fn texts(response: reqwest::Response) -> Vec<String> {
-    let text = |line: &str| serde_json::from_str::<Value>(line).unwrap()["text"].as_str().unwrap().to_owned();
+    let text = |line: &str| {
+        serde_json::from_str::<Value>(line).unwrap()["text"].as_str().unwrap().to_owned()
+    };
     let body = response.text().await.unwrap();
     body.lines().map(text).collect()
 }
@@ -83,7 +96,9 @@ async fn agent_may_send_only_what_was_asked_of_it_and_only_once() {
 async fn logs_are_refused_to_viewers_and_to_a_token_with_too_many_readers() {
     let (server, _requests) = deployed(1).await;
     assert_eq!(open(&server, "", Role::Viewer).await.status(), StatusCode::FORBIDDEN);
-    let readers = futures::future::join_all((0..9).map(|_| open(&server, "follow=true", Role::Developer))).await;
+    let readers =
+        futures::future::join_all((0..9).map(|_| open(&server, "follow=true", Role::Developer)))
+            .await;
     assert_eq!(readers.iter().filter(|reader| reader.status() == StatusCode::OK).count(), 8);
     assert_eq!(open(&server, "", Role::Admin).await.status(), StatusCode::OK);
 }

@@ -28,9 +28,11 @@ struct Sse {
 
 impl Sse {
     async fn open(server: &Server, query: &str, last_id: Option<&str>) -> Self {
+        let request = server
+            .request(Method::GET, &format!("/v1/events{query}"), Role::Viewer)
+            .header("accept", "text/event-stream");
         let request =
-            server.request(Method::GET, &format!("/v1/events{query}"), Role::Viewer).header("accept", "text/event-stream");
-        let request = last_id.into_iter().fold(request, |request, id| request.header("last-event-id", id));
+            last_id.into_iter().fold(request, |request, id| request.header("last-event-id", id));
         Self { response: request.send().await.unwrap(), text: String::new() }
     }
 
@@ -40,7 +42,11 @@ impl Sse {
                 if let Some((frame, rest)) = self.text.split_once("\n\n") {
                     let field = |name: &str| {
                         let prefix = format!("{name}: ");
-                        frame.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap_or_default().to_owned()
+                        frame
+                            .lines()
+                            .find_map(|line| line.strip_prefix(&prefix))
+                            .unwrap_or_default()
+                            .to_owned()
                     };
                     let found = (field("id"), field("event"), field("data"));
                     self.text = rest.to_owned();
@@ -86,7 +92,12 @@ async fn resumed_stream_has_no_gap_or_repeat() {
     }
     writing.await.unwrap();
     let (_, page) = server.get("/v1/events?limit=500").await;
-    let all: Vec<_> = page["items"].as_array().unwrap().iter().map(|event| event["seq"].as_str().unwrap().to_owned()).collect();
+    let all: Vec<_> = page["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|event| event["seq"].as_str().unwrap().to_owned())
+        .collect();
     assert!(all.len() >= 60);
     assert_eq!(seen, all[..60]);
 }
@@ -113,7 +124,13 @@ async fn stream_from_oldest_event_has_each_event_once_in_order() {
     let mut path = "/v1/events?limit=150".to_owned();
     loop {
         let (_, page) = server.get(&path).await;
-        all.extend(page["items"].as_array().unwrap().iter().map(|event| event["seq"].as_str().unwrap().to_owned()));
+        all.extend(
+            page["items"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|event| event["seq"].as_str().unwrap().to_owned()),
+        );
         let Some(next) = page["next"].as_str() else { break };
         path = format!("/v1/events?limit=150&cursor={next}");
     }
@@ -147,7 +164,12 @@ async fn filtered_stream_has_only_wanted_subjects_and_cursor_advances() {
     while subjects.len() < 2 {
         let (_, kind, data) = follower.next().await;
         if kind == "event" {
-            subjects.push(serde_json::from_str::<Value>(&data).unwrap()["subject"].as_str().unwrap().to_owned());
+            subjects.push(
+                serde_json::from_str::<Value>(&data).unwrap()["subject"]
+                    .as_str()
+                    .unwrap()
+                    .to_owned(),
+            );
         }
     }
     assert_eq!(subjects, ["pipeline/shop", "repository/r"]);
@@ -165,12 +187,19 @@ async fn what_people_did_is_listed_without_what_machines_did() {
     server.apply(FleetAction::Join { info: info(2) }).await;
     let kinds = async |query: &str| -> Vec<String> {
         let (_, page) = server.get(&format!("/v1/events?only=audit{query}")).await;
-        page["items"].as_array().unwrap().iter().map(|event| event["kind"].as_str().unwrap().to_owned()).collect()
+        page["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|event| event["kind"].as_str().unwrap().to_owned())
+            .collect()
     };
     assert_eq!(kinds("").await, [&["token.created"; 6][..], &["pipeline.created"]].concat());
     assert_eq!(kinds("&subject=pipeline/").await, ["pipeline.created"]);
     assert_eq!(kinds("&subject=target/").await, [""; 0]);
-    let stream = server.request(Method::GET, "/v1/events?only=audit", Role::Viewer).header("accept", "text/event-stream");
+    let stream = server
+        .request(Method::GET, "/v1/events?only=audit", Role::Viewer)
+        .header("accept", "text/event-stream");
     let (status, body) = answer(stream).await;
     assert_problem(status, &body, "invalid");
 }
@@ -183,13 +212,20 @@ async fn second_page_after_event_continues_first_and_both_positions_are_refused(
     }
     let (_, all) = server.get("/v1/events?subject=pipeline/").await;
     let seqs = |page: &Value| -> Vec<String> {
-        page["items"].as_array().unwrap().iter().map(|event| event["seq"].as_str().unwrap().to_owned()).collect()
+        page["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|event| event["seq"].as_str().unwrap().to_owned())
+            .collect()
     };
     let all = seqs(&all);
-    let (_, first) = server.get(&format!("/v1/events?subject=pipeline/&limit=1&after={}", all[0])).await;
+    let (_, first) =
+        server.get(&format!("/v1/events?subject=pipeline/&limit=1&after={}", all[0])).await;
     assert_eq!(seqs(&first), all[1..2]);
     let next = first["next"].as_str().unwrap();
-    let (_, second) = server.get(&format!("/v1/events?subject=pipeline/&limit=1&cursor={next}")).await;
+    let (_, second) =
+        server.get(&format!("/v1/events?subject=pipeline/&limit=1&cursor={next}")).await;
     assert_eq!(seqs(&second), all[2..3]);
     let (status, body) = server.get(&format!("/v1/events?after={}&cursor={next}", all[0])).await;
     assert_problem(status, &body, "invalid");
@@ -217,10 +253,12 @@ async fn stream_of_one_subject_has_its_events_only() {
     }
 }
 
-type Socket = tokio_tungstenite::WebSocketStream<tokio_tungstenite::MaybeTlsStream<tokio::net::TcpStream>>;
+type Socket =
+    tokio_tungstenite::WebSocketStream<tokio_tungstenite::MaybeTlsStream<tokio::net::TcpStream>>;
 
 async fn socket(server: &Server, path: &str, role: Role) -> Socket {
-    let mut request = format!("{}{path}", server.base.replace("http", "ws")).into_client_request().unwrap();
+    let mut request =
+        format!("{}{path}", server.base.replace("http", "ws")).into_client_request().unwrap();
     let token = format!("Bearer {}", server.token(role)).parse().unwrap();
     request.headers_mut().insert("authorization", token);
     tokio_tungstenite::connect_async(request).await.unwrap().0
@@ -235,7 +273,9 @@ async fn websocket_stream_has_same_events_as_sse() {
     let server = Server::start().await;
     server.pipeline("shop").await;
     let mut socket = socket(&server, "/v1/events?after=0.0&subject=pipeline/", Role::Viewer).await;
-    let frame = async |socket: &mut Socket| serde_json::from_str::<Value>(next(socket).await.to_text().unwrap()).unwrap();
+    let frame = async |socket: &mut Socket| {
+        serde_json::from_str::<Value>(next(socket).await.to_text().unwrap()).unwrap()
+    };
     assert_eq!(frame(&mut socket).await["cursor"], "0.0");
     assert_eq!(frame(&mut socket).await["event"]["subject"], "pipeline/shop");
     server.pipeline("blog").await;
@@ -275,19 +315,30 @@ async fn agent_session_passes_frames_both_ways_until_either_end_closes() {
     let mut large = socket(&server, "/v1/agents/session", Role::Agent).await;
     large.send(Message::binary(vec![0; FRAME_BYTES_MAX + 1])).await.ok();
     let ended = tokio::time::timeout(SOON, large.next()).await.unwrap();
-    assert!(ended.is_none_or(|frame| frame.is_err() || frame.is_ok_and(|frame| frame.is_close())), "too large a frame");
+    assert!(
+        ended.is_none_or(|frame| frame.is_err() || frame.is_ok_and(|frame| frame.is_close())),
+        "too large a frame"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_sessions_of_agents_run_on_their_threads() {
-    let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let server = Server::with(Options { agent_threads: Some(threads.handle().clone()), ..Options::default() }).await;
+    let threads =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let server = Server::with(Options {
+        agent_threads: Some(threads.handle().clone()),
+        ..Options::default()
+    })
+    .await;
     let mut agent = socket(&server, "/v1/agents/session", Role::Agent).await;
     agent.send(binary(&AgentToServer::Heartbeat)).await.unwrap();
     assert!(next(&mut agent).await.is_binary());
     threads.shutdown_background();
     let ended = tokio::time::timeout(SOON, agent.next()).await.unwrap();
-    assert!(!ended.is_some_and(|frame| frame.is_ok_and(|frame| frame.is_binary())), "the session ends with them");
+    assert!(
+        !ended.is_some_and(|frame| frame.is_ok_and(|frame| frame.is_binary())),
+        "the session ends with them"
+    );
     assert!(server.get("/v1/cluster").await.0.is_success());
 }
 
@@ -305,7 +356,8 @@ async fn heartbeat_of_an_agent_wakes_its_session_once() {
         exchange(&mut agent).await;
     }
     let polls = server.sessions.polls.load(Ordering::Relaxed) - before;
-    // The connection has a waker each way: now and then the task runs already when the second one is called.
+    // The connection has a waker each way: now and then the task runs already when the second one
+    // is called.
     assert!(polls < 200, "{polls} polls for 100 heartbeats");
 }
 
@@ -329,14 +381,16 @@ async fn gateway_session_requires_hello_first() {
     let server = Server::start().await;
     let mut gateway = socket(&server, "/v1/gateways/session", Role::Gateway).await;
     gateway.send(binary(&GatewayToServer::Hello(gateway_hello()))).await.unwrap();
-    let frame: ServerToGateway = rmp_serde::from_slice(&next(&mut gateway).await.into_data()).unwrap();
+    let frame: ServerToGateway =
+        rmp_serde::from_slice(&next(&mut gateway).await.into_data()).unwrap();
     assert_eq!(frame, ServerToGateway::Heartbeat);
     assert_eq!(*server.sessions.received.lock().unwrap(), ["edge-1"]);
 
     let mut mute = socket(&server, "/v1/gateways/session", Role::Gateway).await;
     mute.send(binary(&GatewayToServer::Heartbeat)).await.unwrap();
     assert!(next(&mut mute).await.is_close());
-    let (status, body) = answer(server.request(Method::GET, "/v1/gateways/session", Role::Gateway)).await;
+    let (status, body) =
+        answer(server.request(Method::GET, "/v1/gateways/session", Role::Gateway)).await;
     assert_problem(status, &body, "not_a_websocket");
 }
 
@@ -354,7 +408,10 @@ async fn route_table_larger_than_agent_frame_reaches_gateway() {
     let instances = (0..100_000).map(instance).collect();
     let releases = BTreeMap::from([("shop@1".parse().unwrap(), instances)]);
     let service = Arc::new(ServiceRoute { releases, ..ServiceRoute::default() });
-    let table = RouteTable::new(StateVersion { cluster: 1, index: 1 }, [("shop/production/web".parse().unwrap(), service)]);
+    let table = RouteTable::new(
+        StateVersion { cluster: 1, index: 1 },
+        [("shop/production/web".parse().unwrap(), service)],
+    );
     let routes = RouteUpdate::snapshot(&table);
     *server.sessions.routes.lock().unwrap() = Some(routes.clone());
     let mut gateway = socket(&server, "/v1/gateways/session", Role::Gateway).await;
@@ -362,7 +419,10 @@ async fn route_table_larger_than_agent_frame_reaches_gateway() {
     assert!(next(&mut gateway).await.is_binary());
     let frame = next(&mut gateway).await.into_data();
     assert!(frame.len() > FRAME_BYTES_MAX, "{} bytes", frame.len());
-    assert_eq!(rmp_serde::from_slice::<ServerToGateway>(&frame).unwrap(), ServerToGateway::Routes(routes));
+    assert_eq!(
+        rmp_serde::from_slice::<ServerToGateway>(&frame).unwrap(),
+        ServerToGateway::Routes(routes)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -371,20 +431,34 @@ async fn stopping_server_ends_streams() {
     let mut follower = Sse::open(&server, "", None).await;
     assert_eq!(follower.next().await.1, "cursor");
     drop(server.stop.take());
-    tokio::time::timeout(SOON, &mut server.serving).await.expect("it stops although a stream is open").unwrap();
+    tokio::time::timeout(SOON, &mut server.serving)
+        .await
+        .expect("it stops although a stream is open")
+        .unwrap();
     let rest = async { while let Ok(Some(_)) = follower.response.chunk().await {} };
     tokio::time::timeout(SOON, rest).await.expect("the stream is cut");
-    assert!(server.client.get(format!("{}/livez", server.base)).send().await.is_err(), "nobody answers any more");
+    assert!(
+        server.client.get(format!("{}/livez", server.base)).send().await.is_err(),
+        "nobody answers any more"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_connection_is_closed() {
-    let server = Server::with(Options { head_timeout: Duration::from_millis(100), ..Options::default() }).await;
+    let server =
+        Server::with(Options { head_timeout: Duration::from_millis(100), ..Options::default() })
+            .await;
     for said in [b"".as_slice(), b"PRI * HTTP/2.0\r\n", b"GET /livez HTT"] {
-        let mut client = tokio::net::TcpStream::connect(server.base.trim_start_matches("http://")).await.unwrap();
+        let mut client = tokio::net::TcpStream::connect(server.base.trim_start_matches("http://"))
+            .await
+            .unwrap();
         tokio::io::AsyncWriteExt::write_all(&mut client, said).await.unwrap();
         let mut answer = Vec::new();
-        let closed = tokio::time::timeout(SOON, tokio::io::AsyncReadExt::read_to_end(&mut client, &mut answer)).await;
+        let closed = tokio::time::timeout(
+            SOON,
+            tokio::io::AsyncReadExt::read_to_end(&mut client, &mut answer),
+        )
+        .await;
         assert!(closed.is_ok(), "it was kept although it said no more than {said:?}");
     }
 }

@@ -18,9 +18,12 @@ async fn handshake_that_stalls_or_is_malformed_ends_only_its_connection() {
     let identity = ServerIdentity::found(data.path(), 1).unwrap().identity;
     let mut config = pinned_client_config(identity.authority());
     let tls = Some(Arc::new(ApiTls::new(identity, None)));
-    let server = Server::with(Options { tls, head_timeout: Duration::from_secs(2), ..Options::default() }).await;
+    let server =
+        Server::with(Options { tls, head_timeout: Duration::from_secs(2), ..Options::default() })
+            .await;
     let (address, mut hello) = (server.base.trim_start_matches("http://"), Vec::new());
-    let client = rustls::ClientConnection::new(Arc::new(config.clone()), "localhost".try_into().unwrap());
+    let client =
+        rustls::ClientConnection::new(Arc::new(config.clone()), "localhost".try_into().unwrap());
     client.unwrap().write_tls(&mut hello).unwrap();
 
     let mut streams = Vec::new();
@@ -30,10 +33,14 @@ async fn handshake_that_stalls_or_is_malformed_ends_only_its_connection() {
         streams.push(stream);
     }
     config.alpn_protocols = vec![b"h2".to_vec()];
-    let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(config).build().unwrap();
+    let client =
+        reqwest::Client::builder().no_proxy().tls_backend_preconfigured(config).build().unwrap();
     let answer = client.get(format!("https://{address}/livez")).send().await.unwrap();
     assert_eq!((answer.status().as_u16(), answer.version()), (200, hyper::Version::HTTP_2));
     for mut stream in streams {
-        assert!(timeout(SOON, stream.read_to_end(&mut Vec::new())).await.is_ok(), "the server keeps the connection");
+        assert!(
+            timeout(SOON, stream.read_to_end(&mut Vec::new())).await.is_ok(),
+            "the server keeps the connection"
+        );
     }
 }

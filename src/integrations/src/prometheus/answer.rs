@@ -1,17 +1,20 @@
-//! Reads the answer to an instant query as one number. Pure: knows nothing of requests or credentials.
+//! Reads the answer to an instant query as one number. Pure: knows nothing of requests or
+//! credentials.
 
 use serde_json::Value;
 
 use swell_model::interfaces::QueryError;
 
-/// The value of a scalar, or of a vector with one sample. Warnings change nothing. The text of a failure may quote Prometheus' own error
-/// message, so the caller must mask and bound it.
+/// The value of a scalar, or of a vector with one sample. Warnings change nothing. The text of a
+/// failure may quote Prometheus' own error message, so the caller must mask and bound it.
 pub(super) fn read(status: u16, body: &[u8]) -> Result<f64, QueryError> {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     if status != 200 || answer["status"] != "success" {
         return Err(QueryError::Failed(match answer["error"].as_str() {
             Some(error) => format!("status {status}: {error}"),
-            None if status == 200 => "the answer is not a complete result of a Prometheus query".to_owned(),
+            None if status == 200 => {
+                "the answer is not a complete result of a Prometheus query".to_owned()
+            }
             None => format!("status {status}"),
         }));
     }
@@ -35,7 +38,9 @@ pub(super) fn read(status: u16, body: &[u8]) -> Result<f64, QueryError> {
 
 /// Reads a sample: `[time, "value"]`.
 fn number(sample: &Value) -> Result<f64, QueryError> {
-    let Some([Value::Number(_), Value::String(text)]) = sample.as_array().map(Vec::as_slice) else { return Err(malformed()) };
+    let Some([Value::Number(_), Value::String(text)]) = sample.as_array().map(Vec::as_slice) else {
+        return Err(malformed());
+    };
     match text.as_str() {
         "NaN" => Err(QueryError::NoData),
         "+Inf" | "Inf" => Ok(f64::INFINITY),
@@ -110,7 +115,14 @@ mod tests {
         assert!((0..good.len()).all(|length| is_failure(200, &good[..length])));
         assert!([204, 206, 302, 422, 500].into_iter().all(|status| is_failure(status, &good)));
         let without_result = r#"{"status":"success","data":{"resultType":"vector"}}"#;
-        for body in [&good.replace("success", "error"), &good.repeat(2), r#"{"status":"success"}"#, without_result, "[]", "3"] {
+        for body in [
+            &good.replace("success", "error"),
+            &good.repeat(2),
+            r#"{"status":"success"}"#,
+            without_result,
+            "[]",
+            "3",
+        ] {
             assert!(is_failure(200, body), "{body}");
         }
     }
@@ -118,25 +130,44 @@ mod tests {
     #[test]
     fn recorded_answers_are_read_as_their_cases_say() {
         let named = env::var_os("GROUNDSWELL_TESTDATA").map(PathBuf::from);
-        let folder = named.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata"));
+        let folder = named.unwrap_or_else(|| {
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata")
+        });
         let folder = folder.join("prometheus_answers");
         let Ok(entries) = fs::read_dir(&folder) else {
-            eprintln!("SKIPPED: there is no {}; GROUNDSWELL_TESTDATA names the folder above it", folder.display());
+            eprintln!(
+                "SKIPPED: there is no {}; GROUNDSWELL_TESTDATA names the folder above it",
+                folder.display()
+            );
             return;
         };
         let (mut count, mut wrong) = (0, Vec::new());
-        for file in entries.map(|entry| entry.unwrap().path()).filter(|file| file.extension().is_some_and(|end| end == "json")) {
+        for file in entries
+            .map(|entry| entry.unwrap().path())
+            .filter(|file| file.extension().is_some_and(|end| end == "json"))
+        {
             let file: Value = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
             for case in file["cases"].as_array().unwrap() {
-                let got = read(case["status"].as_u64().unwrap().try_into().unwrap(), case["body"].as_str().unwrap().as_bytes());
+                let got = read(
+                    case["status"].as_u64().unwrap().try_into().unwrap(),
+                    case["body"].as_str().unwrap().as_bytes(),
+                );
                 if !is_expected(&got, &case["expected"]) {
-                    wrong.push(format!("{} {}: {got:?}, not {}", case["id"], case["description"], case["expected"]));
+                    wrong.push(format!(
+                        "{} {}: {got:?}, not {}",
+                        case["id"], case["description"], case["expected"]
+                    ));
                 }
                 count += 1;
             }
         }
         println!("{count} cases");
-        assert!(count > 0 && wrong.is_empty(), "{} of {count} cases are read wrongly:\n{}", wrong.len(), wrong.join("\n"));
+        assert!(
+            count > 0 && wrong.is_empty(),
+            "{} of {count} cases are read wrongly:\n{}",
+            wrong.len(),
+            wrong.join("\n")
+        );
     }
 
     fn is_expected(got: &Result<f64, QueryError>, expected: &Value) -> bool {
@@ -144,9 +175,13 @@ mod tests {
             ("value", Ok(got)) => match &expected["value"] {
                 Value::String(infinite) => *got == infinite.parse::<f64>().unwrap(),
                 // serde_json may round the last digits of the expected number differently.
-                number => number.as_f64().is_some_and(|number| (got - number).abs() <= number.abs() * 1e-15),
+                number => number
+                    .as_f64()
+                    .is_some_and(|number| (got - number).abs() <= number.abs() * 1e-15),
             },
-            ("no-data", Err(QueryError::NoData)) | ("ambiguous", Err(QueryError::Ambiguous)) => true,
+            ("no-data", Err(QueryError::NoData)) | ("ambiguous", Err(QueryError::Ambiguous)) => {
+                true
+            }
             (reading, got) => reading == "error" && matches!(got, Err(QueryError::Failed(_))),
         }
     }

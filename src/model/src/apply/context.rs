@@ -1,4 +1,5 @@
-//! The context in which one command is applied: tables, time, principal, and the events that it appends.
+//! The context in which one command is applied: tables, time, principal, and the events that it
+//! appends.
 
 use std::{
     cell::{Cell, RefCell},
@@ -16,13 +17,18 @@ use crate::{
     command::{Command, Outcome},
     event::{DataKey, Event, EventKind, EventSeq, Subject, TEXT_BYTES_MAX, cut},
     fleet::{Environment, Target, TargetByName},
-    ids::{BuildId, EnvironmentName, PipelineName, ReleaseId, RepositoryName, RolloutId, TargetName},
+    ids::{
+        BuildId, EnvironmentName, PipelineName, ReleaseId, RepositoryName, RolloutId, TargetName,
+    },
     pipeline::Pipeline,
     principal::{Origin, Principal},
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     repository::Repository,
-    rollout::{Deployment, DeploymentByPipeline, Quarantined, Rollout, RolloutHead, RolloutState, deployment_key},
+    rollout::{
+        Deployment, DeploymentByPipeline, Quarantined, Rollout, RolloutHead, RolloutState,
+        deployment_key,
+    },
     tables::{Record, Tables, key},
     units::Timestamp,
 };
@@ -108,7 +114,12 @@ impl Draft {
 }
 
 impl<'a, T: Tables> Context<'a, T> {
-    pub fn new(tables: &'a mut T, mut cluster: Cluster, command: &Command, first: EventSeq) -> Self {
+    pub fn new(
+        tables: &'a mut T,
+        mut cluster: Cluster,
+        command: &Command,
+        first: EventSeq,
+    ) -> Self {
         cluster.clock.advance(command.at, command.monotonic);
         if !is_enforced(Check::Clock) {
             cluster.clock.confirm(command.at);
@@ -132,7 +143,15 @@ impl<'a, T: Tables> Context<'a, T> {
 
     /// Appends an event about `subject`.
     pub fn event(&mut self, subject: Subject, kind: EventKind) -> &mut Draft {
-        let draft = Draft { subject, kind, from: None, to: None, why: None, rejection: None, data: BTreeMap::new() };
+        let draft = Draft {
+            subject,
+            kind,
+            from: None,
+            to: None,
+            why: None,
+            rejection: None,
+            data: BTreeMap::new(),
+        };
         self.drafts.push(draft);
         let last = self.drafts.len() - 1;
         &mut self.drafts[last]
@@ -146,13 +165,16 @@ impl<'a, T: Tables> Context<'a, T> {
         before: [(&str, String); N],
         after: [(&str, String); N],
     ) -> bool {
-        for ((setting, from), (_, to)) in before.iter().zip(&after).filter(|(before, after)| before != after) {
+        for ((setting, from), (_, to)) in
+            before.iter().zip(&after).filter(|(before, after)| before != after)
+        {
             self.event(subject.clone(), kind).moved(from, to).data(DataKey::Setting, setting);
         }
         before != after
     }
 
-    /// Writes the events and the cluster's record. Refuses a command with an expected revision that no rule has checked.
+    /// Writes the events and the cluster's record. Refuses a command with an expected revision that
+    /// no rule has checked.
     pub fn finish(mut self, subject: Subject) -> Result<Applied, RuleError> {
         if self.if_revision.is_some() && !self.revision_checked.get() {
             return Err(invalid("If-Match", "it is not for this: send the request without it"));
@@ -162,7 +184,10 @@ impl<'a, T: Tables> Context<'a, T> {
             let event = Event {
                 seq: self.next,
                 at: self.at,
-                principal: Principal { origin: self.origin.map(Box::new), ..self.principal.clone() },
+                principal: Principal {
+                    origin: self.origin.map(Box::new),
+                    ..self.principal.clone()
+                },
                 subject: draft.subject,
                 kind: draft.kind,
                 from: draft.from,
@@ -180,8 +205,13 @@ impl<'a, T: Tables> Context<'a, T> {
         }
         self.cluster.revision = self.index;
         self.tables.put(&self.cluster)?;
-        let outcome =
-            Outcome { subject, created: self.created, index: self.index, last_event: self.cluster.last_event, replayed: false };
+        let outcome = Outcome {
+            subject,
+            created: self.created,
+            index: self.index,
+            last_event: self.cluster.last_event,
+            replayed: false,
+        };
         Ok(Applied { outcome, events, changes: Vec::new() })
     }
 
@@ -189,12 +219,18 @@ impl<'a, T: Tables> Context<'a, T> {
     pub fn check_revision(&self, subject: &Subject, now: u64) -> Result<(), Rejection> {
         self.revision_checked.set(true);
         match self.if_revision {
-            Some(expected) if expected != now => Err(Rejection::RevisionChanged { subject: subject.clone(), expected, now }),
+            Some(expected) if expected != now => {
+                Err(Rejection::RevisionChanged { subject: subject.clone(), expected, now })
+            }
             _ => Ok(()),
         }
     }
 
-    fn require<R: Record>(&self, key: &crate::tables::Key, subject: Subject) -> Result<R, RuleError> {
+    fn require<R: Record>(
+        &self,
+        key: &crate::tables::Key,
+        subject: Subject,
+    ) -> Result<R, RuleError> {
         self.tables.get(key)?.ok_or_else(|| Rejection::NotFound(subject).into())
     }
 
@@ -229,7 +265,11 @@ impl<'a, T: Tables> Context<'a, T> {
     }
 
     /// The same with only the targets of `chunks`.
-    pub fn rollout_chunks(&self, head: RolloutHead, chunks: &BTreeSet<u32>) -> Result<Rollout, RuleError> {
+    pub fn rollout_chunks(
+        &self,
+        head: RolloutHead,
+        chunks: &BTreeSet<u32>,
+    ) -> Result<Rollout, RuleError> {
         Ok(self.keep_copy(Rollout::with_chunks(self.tables, head, chunks)?))
     }
 
@@ -247,7 +287,8 @@ impl<'a, T: Tables> Context<'a, T> {
     }
 
     pub fn target(&self, name: &TargetName) -> Result<Target, RuleError> {
-        let by_name: TargetByName = self.require(&key(name.as_str()), Subject::Target(name.clone()))?;
+        let by_name: TargetByName =
+            self.require(&key(name.as_str()), Subject::Target(name.clone()))?;
         self.require(&key(by_name.index), Subject::Target(name.clone()))
     }
 
@@ -259,7 +300,11 @@ impl<'a, T: Tables> Context<'a, T> {
     }
 
     /// Reads the pipeline's deployment in the environment, or returns a new one.
-    pub fn deployment(&self, environment: &EnvironmentName, pipeline: &PipelineName) -> Result<Deployment, RuleError> {
+    pub fn deployment(
+        &self,
+        environment: &EnvironmentName,
+        pipeline: &PipelineName,
+    ) -> Result<Deployment, RuleError> {
         let kept = self.tables.get(&deployment_key(environment, pipeline))?;
         Ok(kept.unwrap_or_else(|| Deployment::new(environment.clone(), pipeline.clone())))
     }
@@ -267,7 +312,8 @@ impl<'a, T: Tables> Context<'a, T> {
     /// Writes a deployment, with its index if it is new.
     pub fn put_deployment(&mut self, deployment: &mut Deployment) -> Result<(), RuleError> {
         if deployment.revision == 0 {
-            let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
+            let (pipeline, environment) =
+                (deployment.pipeline.clone(), deployment.environment.clone());
             self.tables.put(&DeploymentByPipeline { pipeline, environment })?;
         }
         self.forget_deleted_candidates(deployment)?;
@@ -279,11 +325,14 @@ impl<'a, T: Tables> Context<'a, T> {
     /// Deletes a deployment and its index.
     pub fn delete_deployment(&mut self, deployment: &Deployment) -> Result<(), RuleError> {
         let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
-        self.tables.delete::<DeploymentByPipeline>(&DeploymentByPipeline { pipeline, environment }.key())?;
+        self.tables.delete::<DeploymentByPipeline>(
+            &DeploymentByPipeline { pipeline, environment }.key(),
+        )?;
         Ok(self.tables.delete::<Deployment>(&deployment.key())?)
     }
 
-    /// Writes a new deployment that has nothing but `quarantined`, unless that is empty: only a person clears a quarantine.
+    /// Writes a new deployment that has nothing but `quarantined`, unless that is empty: only a
+    /// person clears a quarantine.
     pub fn keep_quarantined(
         &mut self,
         environment: &EnvironmentName,
@@ -293,22 +342,34 @@ impl<'a, T: Tables> Context<'a, T> {
         if quarantined.is_empty() {
             return Ok(());
         }
-        self.put_deployment(&mut Deployment { quarantined, ..Deployment::new(environment.clone(), pipeline.clone()) })
+        self.put_deployment(&mut Deployment {
+            quarantined,
+            ..Deployment::new(environment.clone(), pipeline.clone())
+        })
     }
 
-    /// Drops the releases from the history that would become rollback candidates again although their artifacts were deleted meanwhile:
-    /// they were quarantined, or too old until a newer one was. They would be the goal of a rollback, in the place of one that can run.
+    /// Drops the releases from the history that would become rollback candidates again although
+    /// their artifacts were deleted meanwhile: they were quarantined, or too old until a newer one
+    /// was. They would be the goal of a rollback, in the place of one that can run.
     fn forget_deleted_candidates(&self, deployment: &mut Deployment) -> Result<(), RuleError> {
         if deployment.former(deployment.stable.as_ref()).is_none() {
             return Ok(());
         }
         let stored = self.deployment(&deployment.environment, &deployment.pipeline)?;
-        let mut checked: Vec<ReleaseId> = stored.rollback_candidates().into_iter().chain(&deployment.stable).cloned().collect();
-        while let Some(release) = deployment.rollback_candidates().into_iter().find(|release| !checked.contains(release)).cloned()
+        let mut checked: Vec<ReleaseId> =
+            stored.rollback_candidates().into_iter().chain(&deployment.stable).cloned().collect();
+        while let Some(release) = deployment
+            .rollback_candidates()
+            .into_iter()
+            .find(|release| !checked.contains(release))
+            .cloned()
         {
-            let artifact: Option<Artifact> = self.tables.get(&key(self.release(&release)?.artifact.hex().as_str()))?;
+            let artifact: Option<Artifact> =
+                self.tables.get(&key(self.release(&release)?.artifact.hex().as_str()))?;
             if artifact.is_none_or(|artifact| artifact.deleted_at.is_some()) {
-                deployment.history.retain(|past| past.release != release || past.end != RolloutState::Deployed);
+                deployment
+                    .history
+                    .retain(|past| past.release != release || past.end != RolloutState::Deployed);
             }
             checked.push(release);
         }

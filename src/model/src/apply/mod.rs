@@ -15,7 +15,10 @@ use context::Context;
 use crate::{
     change::RecordingTables,
     check::{Check, is_enforced},
-    cluster::{Cluster, IDEMPOTENCY_KEY_AGE_MAX, IDEMPOTENCY_KEYS_MAX, IdempotencyKeyByTime, IdempotencyRecord},
+    cluster::{
+        Cluster, IDEMPOTENCY_KEY_AGE_MAX, IDEMPOTENCY_KEYS_MAX, IdempotencyKeyByTime,
+        IdempotencyRecord,
+    },
     command::{Action, Command, IDEMPOTENCY_KEY_BYTES_MAX, Outcome},
     digest::Digest,
     event::{EventSeq, Subject},
@@ -29,17 +32,23 @@ use crate::{
 /// The most expired answers that one command removes.
 const KEYS_FORGOTTEN_AT_ONCE: usize = 4;
 
-/// Carries out `command` as part of the log entry at `first.index`, with events numbered from `first`.
+/// Carries out `command` as part of the log entry at `first.index`, with events numbered from
+/// `first`.
 ///
 /// # Errors
-/// [`RuleError::Rejected`] with the reason, or [`RuleError::Tables`] when state cannot be read or written. In both cases the
-/// caller undoes what was written since it called.
-pub fn apply<T: Tables>(tables: &mut T, first: EventSeq, command: &Command) -> Result<Applied, RuleError> {
+/// [`RuleError::Rejected`] with the reason, or [`RuleError::Tables`] when state cannot be read or
+/// written. In both cases the caller undoes what was written since it called.
+pub fn apply<T: Tables>(
+    tables: &mut T,
+    first: EventSeq,
+    command: &Command,
+) -> Result<Applied, RuleError> {
     let cluster = Cluster::load(tables)?;
     if let Some(idempotency_key) = &command.idempotency_key {
         let length_fits = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&idempotency_key.len());
         if !length_fits || idempotency_key.chars().any(char::is_control) {
-            let why = format!("it must have between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} printable bytes");
+            let why =
+                format!("it must have between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} printable bytes");
             return Err(Rejection::Invalid { what: "idempotency key".into(), why }.into());
         }
         if let Some(answer) = tables.get::<IdempotencyRecord>(&key(idempotency_key.as_str()))? {
@@ -47,7 +56,9 @@ pub fn apply<T: Tables>(tables: &mut T, first: EventSeq, command: &Command) -> R
             return Ok(Applied { outcome, events: Vec::new(), changes: Vec::new() });
         }
     }
-    if let Some(sent) = command.epoch.filter(|sent| *sent != cluster.epoch && is_enforced(Check::Epoch)) {
+    if let Some(sent) =
+        command.epoch.filter(|sent| *sent != cluster.epoch && is_enforced(Check::Epoch))
+    {
         return Err(Rejection::StaleEpoch { sent, now: cluster.epoch }.into());
     }
     let mut recording = RecordingTables::new(tables);
@@ -75,12 +86,28 @@ pub fn dry_run<T: ReadTables>(
 ) -> Result<(), RuleError> {
     let cluster = Cluster::load(tables)?;
     let (at, monotonic) = (cluster.clock.now, Default::default());
-    let command =
-        Command { action, principal, at, monotonic, idempotency_key: None, fingerprint: None, epoch: None, if_revision };
-    apply(&mut Overlay::new(tables), EventSeq { index: cluster.last_event.index + 1, ordinal: 0 }, &command).map(drop)
+    let command = Command {
+        action,
+        principal,
+        at,
+        monotonic,
+        idempotency_key: None,
+        fingerprint: None,
+        epoch: None,
+        if_revision,
+    };
+    apply(
+        &mut Overlay::new(tables),
+        EventSeq { index: cluster.last_event.index + 1, ordinal: 0 },
+        &command,
+    )
+    .map(drop)
 }
 
-fn dispatch<T: Tables>(context: &mut Context<'_, T>, command: &Command) -> Result<Subject, RuleError> {
+fn dispatch<T: Tables>(
+    context: &mut Context<'_, T>,
+    command: &Command,
+) -> Result<Subject, RuleError> {
     check_dependents(context.tables, &command.action)?;
     match &command.action {
         Action::Cluster(action) => crate::cluster::apply::apply(context, action),
@@ -115,11 +142,18 @@ fn remember<T: Tables>(
 ) -> Result<(), TablesError> {
     let mut cluster = Cluster::load(tables)?;
     let at = cluster.clock.now;
-    tables.put(&IdempotencyRecord { key: idempotency_key.to_owned(), fingerprint, at, outcome: outcome.clone() })?;
+    tables.put(&IdempotencyRecord {
+        key: idempotency_key.to_owned(),
+        fingerprint,
+        at,
+        outcome: outcome.clone(),
+    })?;
     tables.put(&IdempotencyKeyByTime { at, key: idempotency_key.to_owned() })?;
     cluster.idempotency_key_count += 1;
     for old in tables.scan::<IdempotencyKeyByTime>(&Scan::all(), KEYS_FORGOTTEN_AT_ONCE)? {
-        if at.since(old.at) <= IDEMPOTENCY_KEY_AGE_MAX && cluster.idempotency_key_count <= IDEMPOTENCY_KEYS_MAX {
+        if at.since(old.at) <= IDEMPOTENCY_KEY_AGE_MAX
+            && cluster.idempotency_key_count <= IDEMPOTENCY_KEYS_MAX
+        {
             break;
         }
         tables.delete::<IdempotencyRecord>(&key(old.key.as_str()))?;

@@ -30,7 +30,8 @@ use crate::{
     release::uses::settle,
     repository::CommitId,
     rollout::{
-        BlockReason, Deployment, Evidence, Gate, Purpose, Rollout, RolloutHead, TargetSample, Verdict, WaitReason,
+        BlockReason, Deployment, Evidence, Gate, Purpose, Rollout, RolloutHead, TargetSample,
+        Verdict, WaitReason,
         assignment::desired,
         decide::{Conditions, next, start_or_reject},
         deployment_key,
@@ -85,7 +86,8 @@ impl World {
         world
     }
 
-    /// A pipeline `shop`, an environment `production`, a runner, and `count` targets in two zones that are connected.
+    /// A pipeline `shop`, an environment `production`, a runner, and `count` targets in two zones
+    /// that are connected.
     pub fn with_fleet(count: u32, file: &str) -> (Self, PipelineFile) {
         Self::with_sparse_fleet(count, CHUNK_TARGETS, file)
     }
@@ -125,7 +127,8 @@ impl World {
     /// Applies a command without adding its result to `applied`.
     pub(crate) fn execute(&mut self, command: &Command) -> Result<Applied, Rejection> {
         self.index += 1;
-        let mut tables = Savepoint { tables: &mut self.tables, undo: Vec::new(), reads: Cell::new(0) };
+        let mut tables =
+            Savepoint { tables: &mut self.tables, undo: Vec::new(), reads: Cell::new(0) };
         let result = apply(&mut tables, EventSeq { index: self.index, ordinal: 0 }, command);
         self.reads = tables.reads.get();
         match result {
@@ -188,7 +191,8 @@ impl World {
         kept.release.unwrap()
     }
 
-    /// Starts a rollout as the API does, which refuses at once what cannot be planned, and lets the leader begin it.
+    /// Starts a rollout as the API does, which refuses at once what cannot be planned, and lets the
+    /// leader begin it.
     pub fn start(&mut self, release: &ReleaseId, purpose: Purpose) -> Result<RolloutId, Rejection> {
         let (environment, release) = (name("production"), release.clone());
         match check_plannable(&self.tables, &environment, &release, purpose) {
@@ -196,8 +200,14 @@ impl World {
             Err(RuleError::Rejected(rejection)) => return Err(rejection),
             Err(RuleError::Tables(error)) => panic!("{error}"),
         }
-        let applied =
-            self.try_apply(RolloutAction::Create { environment, release, purpose, why: None, if_plan: None, force: false })?;
+        let applied = self.try_apply(RolloutAction::Create {
+            environment,
+            release,
+            purpose,
+            why: None,
+            if_plan: None,
+            force: false,
+        })?;
         let Subject::Rollout(id) = applied.outcome.subject else { panic!("not a rollout") };
         self.begin(id);
         Ok(id)
@@ -205,7 +215,8 @@ impl World {
 
     /// What the leader proposes for a rollout that waits for its plan.
     pub fn plan(&self, id: RolloutId) -> RolloutAction {
-        start_or_reject(&self.tables, &self.rollout(id), Digest::of(&self.index.to_le_bytes())).unwrap()
+        start_or_reject(&self.tables, &self.rollout(id), Digest::of(&self.index.to_le_bytes()))
+            .unwrap()
     }
 
     /// Lets the leader plan and begin a rollout, where nothing else keeps it from that.
@@ -239,11 +250,26 @@ impl World {
         self.tables.get(&key).unwrap().unwrap()
     }
 
-    /// Lets the target report on `release`. The report answers the step that assigned the release, if one did.
-    pub fn report(&mut self, target: u32, release: Option<&ReleaseId>, progress: Progress, serving: bool) {
+    /// Lets the target report on `release`. The report answers the step that assigned the release,
+    /// if one did.
+    pub fn report(
+        &mut self,
+        target: u32,
+        release: Option<&ReleaseId>,
+        progress: Progress,
+        serving: bool,
+    ) {
         let (pipeline, release) = (name("shop"), release.cloned());
         let assigned_by = self.assigned_by(target).filter(|_| self.assigned(target) == release);
-        let report = Report { pipeline, release, assigned_by, progress, serving, instances: Vec::new(), failure: None };
+        let report = Report {
+            pipeline,
+            release,
+            assigned_by,
+            progress,
+            serving,
+            instances: Vec::new(),
+            failure: None,
+        };
         let action = self.reports(vec![(target, report)]);
         self.ok(action);
     }
@@ -252,7 +278,11 @@ impl World {
     pub fn reports(&self, reports: Vec<(u32, Report)>) -> FleetAction {
         let of = |(number, (target, report)): (usize, (u32, Report))| {
             let sequence = (self.index << 20) + number as u64;
-            let origin = ReportOrigin { agent: AgentId(format!("agent-{target}")), incarnation: 1, sequence };
+            let origin = ReportOrigin {
+                agent: AgentId(format!("agent-{target}")),
+                incarnation: 1,
+                sequence,
+            };
             TargetReports { target, origin, reports: vec![report] }
         };
         FleetAction::RecordReports { targets: reports.into_iter().enumerate().map(of).collect() }
@@ -275,7 +305,11 @@ impl World {
                 }
             })
             .unwrap();
-        FleetAction::RecordPresence { server, connected: connected - &recorded, disconnected: recorded - connected }
+        FleetAction::RecordPresence {
+            server,
+            connected: connected - &recorded,
+            disconnected: recorded - connected,
+        }
     }
 
     /// From now on `server` is connected to the agents of `connected` alone.
@@ -284,16 +318,21 @@ impl World {
         self.ok(action)
     }
 
-    /// Lets the next target that joins be the first of a chunk, as if those between had come and gone.
+    /// Lets the next target that joins be the first of a chunk, as if those between had come and
+    /// gone.
     pub(crate) fn skip_to_next_chunk(&mut self) {
         let cluster: Cluster = self.get(Key::all());
-        self.put(&Cluster { next_target: cluster.next_target.next_multiple_of(CHUNK_TARGETS), ..cluster });
+        self.put(&Cluster {
+            next_target: cluster.next_target.next_multiple_of(CHUNK_TARGETS),
+            ..cluster
+        });
     }
 
     /// Takes a target out of the environment `production`, whatever its labels.
     pub fn leave(&mut self, target: u32) {
         let (none, only) = (RoaringBitmap::new(), RoaringBitmap::from([target]));
-        change_set::<EnvironmentMembers, _>(&mut self.tables, &name("production"), &none, &only).unwrap();
+        change_set::<EnvironmentMembers, _>(&mut self.tables, &name("production"), &none, &only)
+            .unwrap();
     }
 
     /// The targets of the environment `production`.
@@ -330,7 +369,11 @@ impl World {
     /// Assigns every target of the present wave the release.
     pub fn change_wave(&mut self, id: RolloutId) {
         let targets = self.wave_targets(id) - self.rollout(id).sets.changed;
-        self.ok(RolloutAction::AssignTargets { rollout: id, targets, left_out: Default::default() });
+        self.ok(RolloutAction::AssignTargets {
+            rollout: id,
+            targets,
+            left_out: Default::default(),
+        });
     }
 
     /// Records a verdict of the present step. For a pass, its checks pass first.
@@ -345,9 +388,10 @@ impl World {
     /// Passes the checks of the present step, so that only its own gate is left.
     pub fn pass_checks(&mut self, id: RolloutId) -> Result<(), Rejection> {
         let head = self.rollout(id).head;
-        head.pending
-            .iter()
-            .try_for_each(|check| self.try_apply(head.verdict_of(*check, Verdict::Pass, evidence(Verdict::Pass))).map(drop))
+        head.pending.iter().try_for_each(|check| {
+            self.try_apply(head.verdict_of(*check, Verdict::Pass, evidence(Verdict::Pass)))
+                .map(drop)
+        })
     }
 
     /// Takes the rollout to its end, with every target healthy.
@@ -356,7 +400,10 @@ impl World {
         while !self.rollout(id).state.is_end() {
             assert!(gates.next().is_some(), "the rollout does not end");
             let rollout = self.rollout(id);
-            assert!((rollout.wave as usize) < rollout.plan.waves.len(), "the rollout goes on after its last wave");
+            assert!(
+                (rollout.wave as usize) < rollout.plan.waves.len(),
+                "the rollout goes on after its last wave"
+            );
             if rollout.gate == Gate::Convergence {
                 self.change_wave(id);
                 for target in self.wave_targets(id) {
@@ -378,13 +425,20 @@ impl World {
     /// The release that a target is assigned.
     pub fn assigned(&self, target: u32) -> Option<ReleaseId> {
         let desired = desired(&self.tables, &self.get(key(target)), self.index).unwrap();
-        desired.deployments.get(&name::<PipelineName>("shop")).map(|desired| desired.release.clone())
+        desired
+            .deployments
+            .get(&name::<PipelineName>("shop"))
+            .map(|desired| desired.release.clone())
     }
 
     /// The step of an open rollout that assigned a target its release.
     pub fn assigned_by(&self, target: u32) -> Option<AssignedBy> {
         let target = self.tables.get(&key(target)).unwrap()?;
-        desired(&self.tables, &target, self.index).unwrap().assigned_by.get(&name::<PipelineName>("shop")).copied()
+        desired(&self.tables, &target, self.index)
+            .unwrap()
+            .assigned_by
+            .get(&name::<PipelineName>("shop"))
+            .copied()
     }
 
     pub fn deployment(&self) -> Deployment {
@@ -395,7 +449,11 @@ impl World {
     pub fn story(&self) -> Vec<String> {
         let events = self.applied.iter().flat_map(|applied| &applied.events);
         events
-            .map(|event| format!("{} {} {}", event.subject, event.kind, event.to.clone().unwrap_or_default()).trim().to_owned())
+            .map(|event| {
+                format!("{} {} {}", event.subject, event.kind, event.to.clone().unwrap_or_default())
+                    .trim()
+                    .to_owned()
+            })
             .collect()
     }
 }
@@ -513,7 +571,15 @@ pub fn artifact(number: u8) -> StoredArtifact {
 
 pub fn phase_record(phase: Phase) -> PhaseRecord {
     let (started_at, ended_at) = (Timestamp(1), Some(Timestamp(2)));
-    PhaseRecord { phase, started_at, ended_at, skipped: false, exit_code: Some(0), memory_peak: None, cpu_time: None }
+    PhaseRecord {
+        phase,
+        started_at,
+        ended_at,
+        skipped: false,
+        exit_code: Some(0),
+        memory_peak: None,
+        cpu_time: None,
+    }
 }
 
 /// Some evidence for a verdict.
@@ -524,7 +590,9 @@ pub fn evidence(verdict: Verdict) -> Evidence {
             let failed = TargetSample { names: Vec::new(), count: 1 };
             Evidence::TooManyFailures { failed, max_failures: 0, cause: None }
         }
-        Verdict::Overridden => Evidence::Promoted { by: Principal::new(Role::Developer, "ada"), why: None },
+        Verdict::Overridden => {
+            Evidence::Promoted { by: Principal::new(Role::Developer, "ada"), why: None }
+        }
     }
 }
 
@@ -548,7 +616,10 @@ pub fn info(number: u32) -> TargetInfo {
 /// The grant of an agent without labels.
 pub fn agent_grant(name: &str) -> Grant {
     let TargetInfo { region, zone, labels, address, .. } = info(1);
-    Grant { target: Some(TargetGrant { region, zone, labels, addresses: [address].into() }), ..Grant::new(Role::Agent, name) }
+    Grant {
+        target: Some(TargetGrant { region, zone, labels, addresses: [address].into() }),
+        ..Grant::new(Role::Agent, name)
+    }
 }
 
 /// A server with a name and addresses of its own.

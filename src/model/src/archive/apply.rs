@@ -1,11 +1,11 @@
-//! Applies commands on the archive: removes records that a segment holds from state. A record stays while another one refers to it, or if
-//! it has changed since it was written to the segment.
+//! Applies commands on the archive: removes records that a segment holds from state. A record stays
+//! while another one refers to it, or if it has changed since it was written to the segment.
 
 use crate::{
     apply::context::Context,
     archive::{
-        ARCHIVED_AT_ONCE_MAX, Archivable, ArchiveEntry, ArchiveKind, ArchiveRejection, ArchiveSegment, SealedEntry,
-        SegmentSummary,
+        ARCHIVED_AT_ONCE_MAX, Archivable, ArchiveEntry, ArchiveKind, ArchiveRejection,
+        ArchiveSegment, SealedEntry, SegmentSummary,
         decide::{EntryDecision, decide_entry},
         segment_prefix,
     },
@@ -20,18 +20,29 @@ use crate::{
     tables::{Record, Scan, Tables, TablesError, key},
 };
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ArchiveAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &ArchiveAction,
+) -> Result<Subject, RuleError> {
     match action {
         ArchiveAction::ArchiveRecords { entries, segment } => remove(context, entries, segment)?,
         ArchiveAction::PostponeRecords { entries } => postpone(context, entries)?,
-        ArchiveAction::MergeSegments { level, numbers, into } => merge(context, *level, numbers, into)?,
+        ArchiveAction::MergeSegments { level, numbers, into } => {
+            merge(context, *level, numbers, into)?
+        }
     }
     Ok(Subject::Cluster)
 }
 
-fn remove<T: Tables>(context: &mut Context<'_, T>, entries: &[SealedEntry], segment: &SegmentSummary) -> Result<(), RuleError> {
+fn remove<T: Tables>(
+    context: &mut Context<'_, T>,
+    entries: &[SealedEntry],
+    segment: &SegmentSummary,
+) -> Result<(), RuleError> {
     check_due(context, entries.iter().map(|sealed| &sealed.entry))?;
-    if segment.is_index || entries.iter().any(|sealed| ArchiveKind::of(&sealed.entry.what) != segment.kind) {
+    if segment.is_index
+        || entries.iter().any(|sealed| ArchiveKind::of(&sealed.entry.what) != segment.kind)
+    {
         return Err(ArchiveRejection::SegmentKind(segment.kind).into());
     }
     let mut removed = 0;
@@ -51,7 +62,10 @@ fn remove<T: Tables>(context: &mut Context<'_, T>, entries: &[SealedEntry], segm
     if removed > 0 { add_segment(context, 0, segment) } else { Ok(()) }
 }
 
-fn postpone<T: Tables>(context: &mut Context<'_, T>, entries: &[ArchiveEntry]) -> Result<(), RuleError> {
+fn postpone<T: Tables>(
+    context: &mut Context<'_, T>,
+    entries: &[ArchiveEntry],
+) -> Result<(), RuleError> {
     check_due(context, entries.iter())?;
     for entry in entries {
         settle(context, entry, None)?;
@@ -74,7 +88,8 @@ fn check_due<'e, T: Tables>(
     Ok(())
 }
 
-/// Decides on a due entry and carries that out. The record leaves state only if `sealed`, its revision in the segment, is the present one.
+/// Decides on a due entry and carries that out. The record leaves state only if `sealed`, its
+/// revision in the segment, is the present one.
 fn settle<T: Tables>(
     context: &mut Context<'_, T>,
     entry: &ArchiveEntry,
@@ -84,7 +99,9 @@ fn settle<T: Tables>(
         return Ok(EntryDecision::Drop);
     }
     let decision = match decide_entry(context.tables, entry, context.at)? {
-        EntryDecision::Archive { revision } if sealed != Some(revision) => EntryDecision::Postpone { until: context.at },
+        EntryDecision::Archive { revision } if sealed != Some(revision) => {
+            EntryDecision::Postpone { until: context.at }
+        }
         decision => decision,
     };
     context.tables.delete::<ArchiveEntry>(&entry.key())?;
@@ -94,7 +111,9 @@ fn settle<T: Tables>(
             Archivable::Rollout(id) => record::remove(context.tables, *id)?,
             Archivable::Release(id) => remove_release(context.tables, id)?,
         },
-        EntryDecision::Postpone { until } => context.tables.put(&ArchiveEntry { due_at: until, what: entry.what.clone() })?,
+        EntryDecision::Postpone { until } => {
+            context.tables.put(&ArchiveEntry { due_at: until, what: entry.what.clone() })?
+        }
         EntryDecision::Drop => {}
     }
     Ok(decision)
@@ -130,10 +149,17 @@ pub(crate) fn add_segment<T: Tables>(
 }
 
 /// Replaces the oldest segments of a level by one of the next level.
-fn merge<T: Tables>(context: &mut Context<'_, T>, level: u32, numbers: &[u64], into: &SegmentSummary) -> Result<(), RuleError> {
+fn merge<T: Tables>(
+    context: &mut Context<'_, T>,
+    level: u32,
+    numbers: &[u64],
+    into: &SegmentSummary,
+) -> Result<(), RuleError> {
     let oldest = Scan::prefix(segment_prefix(into.kind).then(level));
-    let oldest: Vec<ArchiveSegment> = context.tables.scan(&oldest, numbers.len().min(ARCHIVED_AT_ONCE_MAX))?;
-    if numbers.len() < 2 || !oldest.iter().map(|segment| segment.number).eq(numbers.iter().copied()) {
+    let oldest: Vec<ArchiveSegment> =
+        context.tables.scan(&oldest, numbers.len().min(ARCHIVED_AT_ONCE_MAX))?;
+    if numbers.len() < 2 || !oldest.iter().map(|segment| segment.number).eq(numbers.iter().copied())
+    {
         return Err(ArchiveRejection::NotOldest { kind: into.kind, level }.into());
     }
     let count: u64 = oldest.iter().map(|segment| segment.summary.count).sum();

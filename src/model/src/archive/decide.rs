@@ -1,9 +1,13 @@
-//! Decides which records and events leave state for the archive, and which segments are merged. The leader's archiver carries it out.
+//! Decides which records and events leave state for the archive, and which segments are merged. The
+//! leader's archiver carries it out.
 
 use std::collections::BTreeMap;
 
 use crate::{
-    archive::{ARCHIVED_AT_ONCE_MAX, Archivable, ArchiveEntry, ArchiveKind, ArchiveSegment, due_for_archive, segments_of},
+    archive::{
+        ARCHIVED_AT_ONCE_MAX, Archivable, ArchiveEntry, ArchiveKind, ArchiveSegment,
+        due_for_archive, segments_of,
+    },
     build::{Build, BuildByCommit},
     cluster::Cluster,
     digest::Digest,
@@ -17,11 +21,12 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Number of segments of one level that are merged. State lists fewer than this of each kind and level.
+/// Number of segments of one level that are merged. State lists fewer than this of each kind and
+/// level.
 pub const SEGMENTS_MERGED: usize = 32;
 
-/// The largest sum of segments, in bytes, whose records are written again as one. Larger ones are listed by an index instead, since
-/// rewriting takes ten times their size in memory.
+/// The largest sum of segments, in bytes, whose records are written again as one. Larger ones are
+/// listed by an index instead, since rewriting takes ten times their size in memory.
 pub const REWRITTEN_BYTES_MAX: u64 = 8 << 20;
 
 /// Settings of the archiver.
@@ -31,8 +36,8 @@ pub struct ArchiveSettings {
     pub events_kept: Millis,
     /// The most events of one segment.
     pub events_at_once: u64,
-    /// Longest time for which due records wait until a segment is full. Default: a day, so that a quiet cluster writes one segment of
-    /// each kind a day.
+    /// Longest time for which due records wait until a segment is full. Default: a day, so that a
+    /// quiet cluster writes one segment of each kind a day.
     pub wait: Millis,
 }
 
@@ -53,9 +58,11 @@ pub enum EntryDecision {
         /// Revision of the record; 0 for a release, which never changes.
         revision: u64,
     },
-    /// The record stays, since something refers to it or its pipeline's retention keeps it for longer.
+    /// The record stays, since something refers to it or its pipeline's retention keeps it for
+    /// longer.
     Postpone { until: Timestamp },
-    /// The entry is removed: the record has left state before, or gets a new entry when it is no longer used.
+    /// The entry is removed: the record has left state before, or gets a new entry when it is no
+    /// longer used.
     Drop,
 }
 
@@ -63,28 +70,43 @@ pub enum EntryDecision {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn decide_entry<T: ReadTables>(tables: &T, entry: &ArchiveEntry, now: Timestamp) -> Result<EntryDecision, TablesError> {
+pub fn decide_entry<T: ReadTables>(
+    tables: &T,
+    entry: &ArchiveEntry,
+    now: Timestamp,
+) -> Result<EntryDecision, TablesError> {
     let later = now.plus(POSTPONED_FOR);
     match &entry.what {
         Archivable::Build(id) => {
-            let Some(build) = tables.get::<Build>(&key(id.0))? else { return Ok(EntryDecision::Drop) };
-            let newest: Option<BuildByCommit> =
-                tables.get(&BuildByCommit::key_of(&build.pipeline, &build.commit, &build.git_ref))?;
+            let Some(build) = tables.get::<Build>(&key(id.0))? else {
+                return Ok(EntryDecision::Drop);
+            };
+            let newest: Option<BuildByCommit> = tables.get(&BuildByCommit::key_of(
+                &build.pipeline,
+                &build.commit,
+                &build.git_ref,
+            ))?;
             let is_newest = newest.is_some_and(|newest| newest.build == *id);
-            let is_named = is_newest && is_latest(tables, &build.pipeline, &build.git_ref, &build.commit)?;
-            let Some(ended_at) = build.ended_at.filter(|_| build.state.is_end() && !is_named) else {
+            let is_named =
+                is_newest && is_latest(tables, &build.pipeline, &build.git_ref, &build.commit)?;
+            let Some(ended_at) = build.ended_at.filter(|_| build.state.is_end() && !is_named)
+            else {
                 return Ok(EntryDecision::Postpone { until: later });
             };
             kept_or_archived(tables, &build.pipeline, ended_at, now, build.revision)
         }
         Archivable::Rollout(id) => {
-            let Some(rollout) = tables.get::<RolloutHead>(&key(id.0))? else { return Ok(EntryDecision::Drop) };
-            let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+            let Some(rollout) = tables.get::<RolloutHead>(&key(id.0))? else {
+                return Ok(EntryDecision::Drop);
+            };
+            let deployment: Option<Deployment> =
+                tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
             let is_named = deployment.is_some_and(|deployment| {
                 deployment.history.iter().any(|past| past.rollout == *id)
                     || deployment.quarantined.iter().any(|kept| kept.rollout == *id)
             });
-            let Some(ended_at) = rollout.ended_at.filter(|_| rollout.state.is_end() && !is_named) else {
+            let Some(ended_at) = rollout.ended_at.filter(|_| rollout.state.is_end() && !is_named)
+            else {
                 return Ok(EntryDecision::Postpone { until: later });
             };
             kept_or_archived(tables, &rollout.pipeline, ended_at, now, rollout.revision)
@@ -93,23 +115,33 @@ pub fn decide_entry<T: ReadTables>(tables: &T, entry: &ArchiveEntry, now: Timest
             if tables.get::<ReleaseUse>(&release_key(id))?.is_some() {
                 return Ok(EntryDecision::Drop);
             }
-            let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(EntryDecision::Drop) };
+            let Some(release) = tables.get::<Release>(&release_key(id))? else {
+                return Ok(EntryDecision::Drop);
+            };
             // The newest release stays, however old it is: it says what the pipeline deploys.
-            let newest: Vec<Release> = tables.scan(&Scan::prefix(key(id.pipeline.as_str())).backwards(), 1)?;
+            let newest: Vec<Release> =
+                tables.scan(&Scan::prefix(key(id.pipeline.as_str())).backwards(), 1)?;
             let is_newest = newest.first().is_some_and(|newest| newest.id == *id);
             if is_newest || is_latest(tables, &id.pipeline, &release.git_ref, &release.commit)? {
                 return Ok(EntryDecision::Postpone { until: later });
             }
-            // An artifact is deployed through its release. The release's own age counts: each build of the same bytes moves their expiry.
+            // An artifact is deployed through its release. The release's own age counts: each build
+            // of the same bytes moves their expiry.
             let until = release.created_at.plus(age_of(tables, &id.pipeline)?);
             let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
-            let is_kept = until > now && artifact.is_some_and(|artifact| artifact.deleted_at.is_none());
-            Ok(if is_kept { EntryDecision::Postpone { until } } else { EntryDecision::Archive { revision: 0 } })
+            let is_kept =
+                until > now && artifact.is_some_and(|artifact| artifact.deleted_at.is_none());
+            Ok(if is_kept {
+                EntryDecision::Postpone { until }
+            } else {
+                EntryDecision::Archive { revision: 0 }
+            })
         }
     }
 }
 
-/// Postpones a record whose retention is not over yet, which may have become longer since the entry was made.
+/// Postpones a record whose retention is not over yet, which may have become longer since the entry
+/// was made.
 fn kept_or_archived<T: ReadTables>(
     tables: &T,
     pipeline: &PipelineName,
@@ -118,11 +150,21 @@ fn kept_or_archived<T: ReadTables>(
     revision: u64,
 ) -> Result<EntryDecision, TablesError> {
     let until = ended_at.plus(history_of(tables, pipeline)?);
-    Ok(if until > now { EntryDecision::Postpone { until } } else { EntryDecision::Archive { revision } })
+    Ok(if until > now {
+        EntryDecision::Postpone { until }
+    } else {
+        EntryDecision::Archive { revision }
+    })
 }
 
-/// Whether the ref is still at the commit, so that its build and release are the latest of the branch.
-fn is_latest<T: ReadTables>(tables: &T, pipeline: &PipelineName, git_ref: &str, commit: &CommitId) -> Result<bool, TablesError> {
+/// Whether the ref is still at the commit, so that its build and release are the latest of the
+/// branch.
+fn is_latest<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+    git_ref: &str,
+    commit: &CommitId,
+) -> Result<bool, TablesError> {
     let head: Option<ConsideredRef> = tables.get(&considered_key(pipeline, git_ref))?;
     Ok(head.is_some_and(|head| head.commit == *commit))
 }
@@ -136,7 +178,8 @@ pub enum RecordStep {
     Seal(ArchiveKind, Vec<ArchiveEntry>),
 }
 
-/// Decides on the records that are due at `now`. None while there are none, or while a segment still fills.
+/// Decides on the records that are due at `now`. None while there are none, or while a segment
+/// still fills.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -155,7 +198,9 @@ pub fn next_record_step<T: ReadTables>(
     let mut by_kind: BTreeMap<ArchiveKind, Vec<ArchiveEntry>> = BTreeMap::new();
     for entry in due {
         match decide_entry(tables, &entry, now)? {
-            EntryDecision::Archive { .. } => by_kind.entry(ArchiveKind::of(&entry.what)).or_default().push(entry),
+            EntryDecision::Archive { .. } => {
+                by_kind.entry(ArchiveKind::of(&entry.what)).or_default().push(entry)
+            }
             EntryDecision::Postpone { .. } | EntryDecision::Drop => postponed.push(entry),
         }
     }
@@ -181,7 +226,8 @@ pub struct EventsToSeal {
     pub count_min: u64,
 }
 
-/// Decides which events to archive at `now`, given the time of the oldest one in the event log. None while there are too few.
+/// Decides which events to archive at `now`, given the time of the oldest one in the event log.
+/// None while there are too few.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -196,7 +242,8 @@ pub fn events_to_seal<T: ReadTables>(
         return Ok(None);
     }
     let cluster = Cluster::load(tables)?;
-    let sealed: u64 = segments_of(tables, ArchiveKind::Events)?.iter().map(|segment| segment.summary.count).sum();
+    let sealed: u64 =
+        segments_of(tables, ArchiveKind::Events)?.iter().map(|segment| segment.summary.count).sum();
     let left = cluster.event_count.saturating_sub(sealed);
     let is_overdue = before.since(oldest) >= settings.wait;
     if !is_overdue && left < settings.events_at_once {
@@ -207,8 +254,13 @@ pub fn events_to_seal<T: ReadTables>(
         previous: cluster.events_archived_head,
         before,
         count_max: settings.events_at_once,
-        // Archiving appends an event itself. An idle cluster must not write a segment for that one alone.
-        count_min: if is_overdue { 2.min(settings.events_at_once) } else { settings.events_at_once },
+        // Archiving appends an event itself. An idle cluster must not write a segment for that one
+        // alone.
+        count_min: if is_overdue {
+            2.min(settings.events_at_once)
+        } else {
+            settings.events_at_once
+        },
     }))
 }
 

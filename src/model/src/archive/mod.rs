@@ -1,5 +1,5 @@
-//! The archive: where builds, rollouts and releases go some time after their end, and events after a day. Knows nothing of the encoding of
-//! segments.
+//! The archive: where builds, rollouts and releases go some time after their end, and events after
+//! a day. Knows nothing of the encoding of segments.
 
 pub(crate) mod apply;
 pub mod decide;
@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 pub use rejection::ArchiveRejection;
 pub use segment::{
-    ArchiveKind, ArchiveSegment, NUMBER_RANGES_MAX, NumberRanges, SegmentSummary, SubjectRanges, segment_prefix, segments_of,
+    ArchiveKind, ArchiveSegment, NUMBER_RANGES_MAX, NumberRanges, SegmentSummary, SubjectRanges,
+    segment_prefix, segments_of,
 };
 
 use crate::{
@@ -58,7 +59,9 @@ impl Record for ArchiveEntry {
         match &self.what {
             Archivable::Build(id) => due_at.then(0_u64).then(id.0),
             Archivable::Rollout(id) => due_at.then(1_u64).then(id.0),
-            Archivable::Release(id) => due_at.then(2_u64).then(id.pipeline.as_str()).then(id.number),
+            Archivable::Release(id) => {
+                due_at.then(2_u64).then(id.pipeline.as_str()).then(id.number)
+            }
         }
     }
 }
@@ -75,7 +78,11 @@ pub struct SealedEntry {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn due_for_archive<T: ReadTables>(tables: &T, now: Timestamp, limit: usize) -> Result<Vec<ArchiveEntry>, TablesError> {
+pub fn due_for_archive<T: ReadTables>(
+    tables: &T,
+    now: Timestamp,
+    limit: usize,
+) -> Result<Vec<ArchiveEntry>, TablesError> {
     let mut due: Vec<ArchiveEntry> = tables.scan(&Scan::all(), limit.min(ARCHIVED_AT_ONCE_MAX))?;
     due.retain(|entry| entry.due_at <= now);
     Ok(due)

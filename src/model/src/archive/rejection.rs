@@ -15,7 +15,9 @@ pub enum ArchiveRejection {
     #[error("the segment is one of {0}, not of these records")]
     SegmentKind(ArchiveKind),
     /// The events do not lie in the event log.
-    #[error("the events up to {up_to} do not lie between {first}, where the log begins, and {last}, where it ends")]
+    #[error(
+        "the events up to {up_to} do not lie between {first}, where the log begins, and {last}, where it ends"
+    )]
     EventRange { up_to: EventSeq, first: EventSeq, last: EventSeq },
     /// More than [`ARCHIVED_AT_ONCE_MAX`] entries.
     #[error("{0} entries are more than the {ARCHIVED_AT_ONCE_MAX} that are archived at once")]

@@ -1,5 +1,5 @@
-//! The segments that state lists: a few hundred bytes each, and some dozens of each kind. Older ones are listed by other segments, so
-//! that state does not grow with the age of the cluster.
+//! The segments that state lists: a few hundred bytes each, and some dozens of each kind. Older
+//! ones are listed by other segments, so that state does not grow with the age of the cluster.
 
 use std::fmt;
 
@@ -28,7 +28,8 @@ pub enum ArchiveKind {
 
 impl ArchiveKind {
     /// All kinds, in the order in which their segments are merged.
-    pub const ALL: [ArchiveKind; 4] = [ArchiveKind::Events, ArchiveKind::Builds, ArchiveKind::Rollouts, ArchiveKind::Releases];
+    pub const ALL: [ArchiveKind; 4] =
+        [ArchiveKind::Events, ArchiveKind::Builds, ArchiveKind::Rollouts, ArchiveKind::Releases];
 
     /// The kind of segment that holds `what`.
     pub fn of(what: &Archivable) -> Self {
@@ -56,10 +57,12 @@ impl fmt::Display for ArchiveKind {
     }
 }
 
-/// A set of numbers, kept as at most [`NUMBER_RANGES_MAX`] ranges. It may contain numbers that were never added, like a Bloom filter.
+/// A set of numbers, kept as at most [`NUMBER_RANGES_MAX`] ranges. It may contain numbers that were
+/// never added, like a Bloom filter.
 ///
-/// Records of pipelines that keep their history for different times are archived together: their numbers lie in a band for each time,
-/// and one range over all bands would make every segment a candidate for every number.
+/// Records of pipelines that keep their history for different times are archived together: their
+/// numbers lie in a band for each time, and one range over all bands would make every segment a
+/// candidate for every number.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NumberRanges(Vec<(u64, u64)>);
@@ -116,7 +119,8 @@ impl NumberRanges {
     }
 }
 
-/// The builds and rollouts that events of a segment are about. Like a Bloom filter, it may contain others.
+/// The builds and rollouts that events of a segment are about. Like a Bloom filter, it may contain
+/// others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectRanges {
     pub builds: NumberRanges,
@@ -142,7 +146,8 @@ impl SubjectRanges {
         self.rollouts.add_all(&other.rollouts);
     }
 
-    /// Whether an event may be about `subject`; always, where that is neither a build nor a rollout.
+    /// Whether an event may be about `subject`; always, where that is neither a build nor a
+    /// rollout.
     pub fn may_contain(&self, subject: &Subject) -> bool {
         match subject {
             Subject::Build(id) => self.builds.may_contain(id.0),
@@ -188,7 +193,8 @@ impl SegmentSummary {
 
 /// A segment that state lists.
 ///
-/// If two segments hold the same record, the newer version is in the one of the lower level, or of the same level with the higher number.
+/// If two segments hold the same record, the newer version is in the one of the lower level, or of
+/// the same level with the higher number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveSegment {
     /// Number of merges that its content went through.
@@ -215,8 +221,12 @@ pub fn segment_prefix(kind: ArchiveKind) -> Key {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn segments_of<T: ReadTables>(tables: &T, kind: ArchiveKind) -> Result<Vec<ArchiveSegment>, TablesError> {
-    let mut segments: Vec<ArchiveSegment> = tables.scan(&Scan::prefix(segment_prefix(kind)), SCAN_RECORDS_MAX)?;
+pub fn segments_of<T: ReadTables>(
+    tables: &T,
+    kind: ArchiveKind,
+) -> Result<Vec<ArchiveSegment>, TablesError> {
+    let mut segments: Vec<ArchiveSegment> =
+        tables.scan(&Scan::prefix(segment_prefix(kind)), SCAN_RECORDS_MAX)?;
     segments.sort_by_key(|segment| (segment.level, u64::MAX - segment.number));
     Ok(segments)
 }
@@ -247,8 +257,13 @@ mod tests {
 
     #[test]
     fn one_range_too_many_closes_only_the_narrowest_gap() {
-        let ranges = NumberRanges::of((1..=NUMBER_RANGES_MAX as u64).map(|number| number * 100).chain([102]));
-        assert_eq!((ranges.0.len(), ranges.0[0], ranges.min()), (NUMBER_RANGES_MAX, (100, 102), Some(100)));
+        let ranges = NumberRanges::of(
+            (1..=NUMBER_RANGES_MAX as u64).map(|number| number * 100).chain([102]),
+        );
+        assert_eq!(
+            (ranges.0.len(), ranges.0[0], ranges.min()),
+            (NUMBER_RANGES_MAX, (100, 102), Some(100))
+        );
     }
 
     fn segment(subjects: Option<SubjectRanges>) -> SegmentSummary {
@@ -272,12 +287,22 @@ mod tests {
         [&build, &build, &Subject::Cluster].into_iter().for_each(|subject| subjects.add(subject));
         others.add(&rollout);
         subjects.add_all(&others);
-        assert_eq!(subjects, SubjectRanges { builds: NumberRanges::of([7]), rollouts: NumberRanges::of([3]) });
+        assert_eq!(
+            subjects,
+            SubjectRanges { builds: NumberRanges::of([7]), rollouts: NumberRanges::of([3]) }
+        );
         let strangers = [Subject::Build(BuildId(3)), Subject::Rollout(RolloutId(7))];
         let known = segment(Some(subjects));
-        assert!([&build, &rollout, &Subject::Cluster].into_iter().all(|subject| known.may_be_about(subject)));
+        assert!(
+            [&build, &rollout, &Subject::Cluster]
+                .into_iter()
+                .all(|subject| known.may_be_about(subject))
+        );
         assert!(!strangers.iter().any(|subject| known.may_be_about(subject)));
-        assert!(strangers.iter().all(|subject| segment(None).may_be_about(subject)), "its subjects were not recorded");
+        assert!(
+            strangers.iter().all(|subject| segment(None).may_be_about(subject)),
+            "its subjects were not recorded"
+        );
     }
 
     #[test]

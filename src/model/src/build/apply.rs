@@ -15,8 +15,8 @@ use crate::{
 };
 use crate::{
     build::{
-        ATTEMPTS_MAX, AttemptEnd, Build, BuildByCommit, BuildState, Cause, LossReason, PhaseRecord, PipelineLoad, QueuedByRef,
-        Resources, queued_by_ref_prefix,
+        ATTEMPTS_MAX, AttemptEnd, Build, BuildByCommit, BuildState, Cause, LossReason, PhaseRecord,
+        PipelineLoad, QueuedByRef, Resources, queued_by_ref_prefix,
     },
     command::BuildAction,
     digest::Digest,
@@ -37,15 +37,26 @@ const DEFAULT_BRANCH_RESERVE: u32 = 100;
 /// The longest output of a failed phase that state keeps. The log has all of it.
 pub const OUTPUT_BYTES_MAX: usize = 4096;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &BuildAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &BuildAction,
+) -> Result<Subject, RuleError> {
     match action {
         BuildAction::Request { pipeline, commit, git_ref, cause, again, resources } => {
-            let request = Request { pipeline, commit, git_ref, cause, again: *again, resources: *resources };
+            let request =
+                Request { pipeline, commit, git_ref, cause, again: *again, resources: *resources };
             request_build(context, request)
         }
         BuildAction::ImportArtifact { pipeline, commit, git_ref, artifact, file } => {
             let resources = Resources { cpu_millis: 0, memory: ByteSize(0) };
-            let request = Request { pipeline, commit, git_ref, cause: &Cause::Import, again: true, resources };
+            let request = Request {
+                pipeline,
+                commit,
+                git_ref,
+                cause: &Cause::Import,
+                again: true,
+                resources,
+            };
             let subject = request_build(context, request)?;
             let Subject::Build(id) = subject else { return Ok(subject) };
             let mut build = context.build(id)?;
@@ -63,7 +74,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &BuildActio
             }
             save(context, build)
         }
-        BuildAction::RecordPhase { build, attempt, phase } => progress(context, *build, *attempt, phase),
+        BuildAction::RecordPhase { build, attempt, phase } => {
+            progress(context, *build, *attempt, phase)
+        }
         BuildAction::RecordFacts { build, attempt, facts } => {
             let mut build = live(context, *build, *attempt)?;
             last_attempt(&mut build)?.facts = (**facts).clone();
@@ -72,7 +85,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &BuildActio
         BuildAction::Succeed { build, attempt, artifact, file, log } => {
             let mut build = live(context, *build, *attempt)?;
             if build.cancel_requested {
-                // The build finished before the runner knew of the cancellation. There is no release all the same.
+                // The build finished before the runner knew of the cancellation. There is no
+                // release all the same.
                 return end_attempt(context, build, AttemptEnd::Canceled, *log);
             }
             if build.state != BuildState::Uploading {
@@ -83,7 +97,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &BuildActio
                 let hint =
                     "`swell image ls` lists them; an administrator adds one with `swell image import` or `swell image pull`"
                         .to_owned();
-                let failure = BuildFailure { phase: Phase::Package, reason, hint, output: String::new() };
+                let failure =
+                    BuildFailure { phase: Phase::Package, reason, hint, output: String::new() };
                 return end_attempt(context, build, AttemptEnd::Failed(failure), *log);
             }
             close_attempt(context, &mut build, AttemptEnd::Succeeded, *log)?;
@@ -102,7 +117,17 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &BuildActio
             }
             let (pipeline, commit, git_ref) = (&build.pipeline, &build.commit, &build.git_ref);
             let cause = &build.cause.of_retry();
-            request_build(context, Request { pipeline, commit, git_ref, cause, again: true, resources: build.resources })
+            request_build(
+                context,
+                Request {
+                    pipeline,
+                    commit,
+                    git_ref,
+                    cause,
+                    again: true,
+                    resources: build.resources,
+                },
+            )
         }
     }
 }
@@ -116,22 +141,31 @@ struct Request<'a> {
     resources: Resources,
 }
 
-/// Queues a build of a commit for a ref. A repeated request returns the existing build, but a push that moves the ref always gets a
-/// new one.
-fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) -> Result<Subject, RuleError> {
+/// Queues a build of a commit for a ref. A repeated request returns the existing build, but a push
+/// that moves the ref always gets a new one.
+fn request_build<T: Tables>(
+    context: &mut Context<'_, T>,
+    request: Request<'_>,
+) -> Result<Subject, RuleError> {
     let pipeline = context.pipeline(request.pipeline)?;
     if !is_harmless_ref(request.git_ref) {
-        return Err(invalid("ref", format!("{:?} is no name of a branch, tag or ref", request.git_ref)));
+        return Err(invalid(
+            "ref",
+            format!("{:?} is no name of a branch, tag or ref", request.git_ref),
+        ));
     }
     if let Cause::Schedule(Some(due)) = request.cause
         && let Some(queued) = serve_cron(context, &pipeline, request.git_ref, *due)?
     {
         return Ok(Subject::Build(queued));
     }
-    let has_moved =
-        *request.cause == Cause::Push && consider(context, request.pipeline, request.git_ref, Some(request.commit), None)?;
-    let newest: Option<BuildByCommit> =
-        context.tables.get(&BuildByCommit::key_of(request.pipeline, request.commit, request.git_ref))?;
+    let has_moved = *request.cause == Cause::Push
+        && consider(context, request.pipeline, request.git_ref, Some(request.commit), None)?;
+    let newest: Option<BuildByCommit> = context.tables.get(&BuildByCommit::key_of(
+        request.pipeline,
+        request.commit,
+        request.git_ref,
+    ))?;
     if let Some(newest) = newest.filter(|_| !has_moved && !request.again) {
         let existing = context.build(newest.build)?;
         // An older build belongs to a removed pipeline of the same name.
@@ -139,7 +173,8 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
             return Ok(Subject::Build(existing.id));
         }
     }
-    let is_of_default_branch = default_ref(context.tables, &pipeline)?.as_deref() == Some(request.git_ref);
+    let is_of_default_branch =
+        default_ref(context.tables, &pipeline)?.as_deref() == Some(request.git_ref);
     let load: Option<PipelineLoad> = context.tables.get(&key(request.pipeline.as_str()))?;
     let max = OPEN_BUILDS_MAX + if is_of_default_branch { DEFAULT_BRANCH_RESERVE } else { 0 };
     if load.is_some_and(|load| load.open >= max) {
@@ -175,8 +210,12 @@ fn request_build<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) 
         context.tables.put(&BuildByCommit::of(&build))?;
     }
     let subject = Subject::Build(id);
-    let event = context.event(subject.clone(), EventKind::BuildQueued).moved("", BuildState::Queued);
-    event.data(DataKey::Pipeline, &build.pipeline).data(DataKey::Commit, &build.commit).data(DataKey::Ref, &build.git_ref);
+    let event =
+        context.event(subject.clone(), EventKind::BuildQueued).moved("", BuildState::Queued);
+    event
+        .data(DataKey::Pipeline, &build.pipeline)
+        .data(DataKey::Commit, &build.commit)
+        .data(DataKey::Ref, &build.git_ref);
     context.created.push(subject);
     save(context, build)
 }
@@ -221,7 +260,9 @@ fn progress<T: Tables>(
         None => phases.push(phase.clone()),
     }
     if phase.ended_at.is_some() {
-        let event = context.event(Subject::Build(id), EventKind::BuildPhaseEnded).data(DataKey::Phase, phase.phase);
+        let event = context
+            .event(Subject::Build(id), EventKind::BuildPhaseEnded)
+            .data(DataKey::Phase, phase.phase);
         match phase.exit_code {
             _ if phase.skipped => event.data(DataKey::Skipped, true),
             Some(code) => event.data(DataKey::ExitCode, code),
@@ -240,7 +281,9 @@ fn end_attempt<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let acknowledged = build.live_attempt().is_some_and(|attempt| attempt.acknowledged);
     let next = match &end {
-        AttemptEnd::Succeeded if build.cancel_requested => return end_attempt(context, build, AttemptEnd::Canceled, log),
+        AttemptEnd::Succeeded if build.cancel_requested => {
+            return end_attempt(context, build, AttemptEnd::Canceled, log);
+        }
         AttemptEnd::Succeeded => return take_unchanged(context, build, log),
         AttemptEnd::Failed(failure) => failure.phase.failed_state(),
         AttemptEnd::TimedOut(_) => BuildState::TimedOut,
@@ -311,7 +354,11 @@ fn cut_front(output: &str) -> String {
     }
 }
 
-fn cancel<T: Tables>(context: &mut Context<'_, T>, id: BuildId, why: Option<&String>) -> Result<Subject, RuleError> {
+fn cancel<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: BuildId,
+    why: Option<&String>,
+) -> Result<Subject, RuleError> {
     let mut build = context.build(id)?;
     context.check_revision(&Subject::Build(id), build.revision)?;
     if build.state.is_end() {

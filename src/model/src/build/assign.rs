@@ -1,4 +1,5 @@
-//! Assigns queued builds to runners within the pipelines' concurrency. A build never gets a second live attempt.
+//! Assigns queued builds to runners within the pipelines' concurrency. A build never gets a second
+//! live attempt.
 
 use crate::{
     apply::context::Context,
@@ -14,7 +15,11 @@ use crate::{
     tables::{Tables, key},
 };
 
-pub(super) fn assign<T: Tables>(context: &mut Context<'_, T>, id: BuildId, runner: &RunnerName) -> Result<Subject, RuleError> {
+pub(super) fn assign<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: BuildId,
+    runner: &RunnerName,
+) -> Result<Subject, RuleError> {
     let mut build = context.build(id)?;
     let is_live = build.live_attempt().is_some() && is_enforced(Check::LiveAttempt);
     if build.state != BuildState::Queued || is_live {
@@ -44,6 +49,9 @@ pub(super) fn assign<T: Tables>(context: &mut Context<'_, T>, id: BuildId, runne
         end: None,
         ended_at: None,
     });
-    context.event(Subject::Build(id), EventKind::BuildAssigned).data(DataKey::Attempt, number).data(DataKey::Runner, runner);
+    context
+        .event(Subject::Build(id), EventKind::BuildAssigned)
+        .data(DataKey::Attempt, number)
+        .data(DataKey::Runner, runner);
     save(context, build)
 }

@@ -1,4 +1,5 @@
-//! The attempts that state assigns to a runner: its desired state, and all that it may read or speak of. Knows nothing of sessions.
+//! The attempts that state assigns to a runner: its desired state, and all that it may read or
+//! speak of. Knows nothing of sessions.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,11 +36,16 @@ impl Assignment {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn assignments<T: ReadTables>(tables: &T, runner: &RunnerName) -> Result<Vec<Assignment>, TablesError> {
+pub fn assignments<T: ReadTables>(
+    tables: &T,
+    runner: &RunnerName,
+) -> Result<Vec<Assignment>, TablesError> {
     let mut all = Vec::new();
     for live in tables.scan::<LiveAttempt>(&Scan::prefix(key(runner.as_str())), SCAN_RECORDS_MAX)? {
         let Some(build) = tables.get::<Build>(&key(live.build.0))? else { continue };
-        let Some(pipeline) = tables.get::<Pipeline>(&key(build.pipeline.as_str()))? else { continue };
+        let Some(pipeline) = tables.get::<Pipeline>(&key(build.pipeline.as_str()))? else {
+            continue;
+        };
         all.push(Assignment {
             build,
             attempt: live.attempt,
@@ -61,24 +67,34 @@ pub fn assigned_build<T: ReadTables>(
     (build, attempt): AttemptKey,
 ) -> Result<Option<Build>, TablesError> {
     let build: Option<Build> = tables.get(&key(build.0))?;
-    Ok(build.filter(|build| build.live_attempt().is_some_and(|live| live.number == attempt && live.runner == *runner)))
+    Ok(build.filter(|build| {
+        build.live_attempt().is_some_and(|live| live.number == attempt && live.runner == *runner)
+    }))
 }
 
-/// Whether `runner` may fetch a hosted repository: only while it has an attempt that builds from it, or may have it as a submodule.
+/// Whether `runner` may fetch a hosted repository: only while it has an attempt that builds from
+/// it, or may have it as a submodule.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn may_fetch<T: ReadTables>(tables: &T, runner: &RunnerName, repository: &RepositoryName) -> Result<bool, TablesError> {
+pub fn may_fetch<T: ReadTables>(
+    tables: &T,
+    runner: &RunnerName,
+    repository: &RepositoryName,
+) -> Result<bool, TablesError> {
     let reads = |assigned: &Assignment| {
         matches!(&assigned.source, Source::Hosted(name) if name == repository)
-            || (assigned.access.submodule_repositories.contains(repository) && !assigned.build.is_of_fork())
+            || (assigned.access.submodule_repositories.contains(repository)
+                && !assigned.build.is_of_fork())
     };
     Ok(assignments(tables, runner)?.iter().any(reads))
 }
 
-/// The runners that may have to start or stop something now that `build` has changed. The progress of an attempt affects none.
+/// The runners that may have to start or stop something now that `build` has changed. The progress
+/// of an attempt affects none.
 pub fn affected_runners(build: &Build) -> impl Iterator<Item = &RunnerName> {
-    let is_progress = !build.cancel_requested && build.live_attempt().is_some_and(|live| live.acknowledged);
+    let is_progress =
+        !build.cancel_requested && build.live_attempt().is_some_and(|live| live.acknowledged);
     build.attempts.iter().filter(move |_| !is_progress).map(|attempt| &attempt.runner)
 }
 
@@ -98,14 +114,33 @@ mod tests {
         let build = world.request(1);
         let mut apply = |action: BuildAction| {
             world.ok(action);
-            let is_affected = affected_runners(&world.get(key(build.0))).any(|runner| runner.as_str() == "r1");
+            let is_affected =
+                affected_runners(&world.get(key(build.0))).any(|runner| runner.as_str() == "r1");
             let assigned = assignments(&world.tables, &name("r1")).unwrap();
-            (is_affected, assigned.iter().map(|one| (one.attempt, one.build.cancel_requested)).collect::<Vec<_>>())
+            (
+                is_affected,
+                assigned
+                    .iter()
+                    .map(|one| (one.attempt, one.build.cancel_requested))
+                    .collect::<Vec<_>>(),
+            )
         };
-        assert_eq!(apply(BuildAction::Assign { build, runner: name("r1") }), (true, vec![(1, false)]));
-        assert_eq!(apply(BuildAction::EndAttempt { build, attempt: 1, end: lost(), log: None }), (true, vec![]));
-        assert_eq!(apply(BuildAction::Assign { build, runner: name("r1") }), (true, vec![(2, false)]));
-        assert_eq!(apply(BuildAction::Acknowledge { build, attempt: 2, unisolated: None }), (false, vec![(2, false)]));
+        assert_eq!(
+            apply(BuildAction::Assign { build, runner: name("r1") }),
+            (true, vec![(1, false)])
+        );
+        assert_eq!(
+            apply(BuildAction::EndAttempt { build, attempt: 1, end: lost(), log: None }),
+            (true, vec![])
+        );
+        assert_eq!(
+            apply(BuildAction::Assign { build, runner: name("r1") }),
+            (true, vec![(2, false)])
+        );
+        assert_eq!(
+            apply(BuildAction::Acknowledge { build, attempt: 2, unisolated: None }),
+            (false, vec![(2, false)])
+        );
         assert_eq!(apply(BuildAction::Cancel { build, why: None }), (true, vec![(2, true)]));
     }
 
@@ -114,10 +149,16 @@ mod tests {
         let (mut world, _) = World::with_fleet(1, FILE);
         let build = world.request(1);
         world.ok(BuildAction::Assign { build, runner: name("r1") });
-        let has = |runner, attempt| assigned_build(&world.tables, &name(runner), (build, attempt)).unwrap().is_some();
+        let has = |runner, attempt| {
+            assigned_build(&world.tables, &name(runner), (build, attempt)).unwrap().is_some()
+        };
         assert!(has("r1", 1) && !has("r1", 2) && !has("r2", 1));
-        let end = world.command(BuildAction::EndAttempt { build, attempt: 1, end: lost(), log: None });
-        let by = |runner: &str| Command { principal: Principal::new(Role::Runner, runner), ..end.clone() };
+        let end =
+            world.command(BuildAction::EndAttempt { build, attempt: 1, end: lost(), log: None });
+        let by = |runner: &str| Command {
+            principal: Principal::new(Role::Runner, runner),
+            ..end.clone()
+        };
         assert_eq!(world.propose(by("r2")).unwrap_err().code(), "stale_attempt");
         world.propose(by("r1")).unwrap();
     }

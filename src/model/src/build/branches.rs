@@ -24,16 +24,23 @@ impl RefState {
     pub fn of(tables: &impl ReadTables, build: &Build) -> Result<Self, TablesError> {
         Ok(match (head_of(tables, build)?, &build.cause) {
             (None, Cause::Push) => Self::Deleted,
-            (Some(head), Cause::Push) if build.id < head.deploys_from => Self::Elsewhere(head.commit),
+            (Some(head), Cause::Push) if build.id < head.deploys_from => {
+                Self::Elsewhere(head.commit)
+            }
             // A person may name any commit together with any ref.
-            (Some(head), Cause::Manual) if !head.is_at(&build.commit) => Self::Elsewhere(head.commit),
+            (Some(head), Cause::Manual) if !head.is_at(&build.commit) => {
+                Self::Elsewhere(head.commit)
+            }
             _ => Self::Current,
         })
     }
 }
 
 /// Whether the servers themselves see the ref of `build` at the build's commit.
-pub(crate) fn is_ref_at_commit(tables: &impl ReadTables, build: &Build) -> Result<bool, TablesError> {
+pub(crate) fn is_ref_at_commit(
+    tables: &impl ReadTables,
+    build: &Build,
+) -> Result<bool, TablesError> {
     Ok(head_of(tables, build)?.is_some_and(|head| head.is_at(&build.commit)))
 }
 

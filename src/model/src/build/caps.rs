@@ -1,5 +1,5 @@
-//! The most that a runner's operator lets one build have, and what a build gets for what it asks. Must not know how limits are
-//! enforced.
+//! The most that a runner's operator lets one build have, and what a build gets for what it asks.
+//! Must not know how limits are enforced.
 
 use super::state::Resources;
 use crate::{
@@ -37,7 +37,11 @@ pub struct BuildLimits {
 impl BuildLimits {
     /// The limits that `file` asks for.
     pub fn asked_by(file: &PipelineFile) -> Self {
-        Self { resources: Resources::asked_by(&file.build), disk: file.build.disk, timeout: file.build.timeout }
+        Self {
+            resources: Resources::asked_by(&file.build),
+            disk: file.build.disk,
+            timeout: file.build.timeout,
+        }
     }
 }
 
@@ -46,10 +50,18 @@ impl BuildCaps {
     pub fn grant(&self, file: &PipelineFile) -> BuildLimits {
         let (asked, most) = (BuildLimits::asked_by(file), self.each);
         let resources = Resources {
-            cpu_millis: asked.resources.cpu_millis.min(most.resources.cpu_millis).min(self.total.cpu_millis),
+            cpu_millis: asked
+                .resources
+                .cpu_millis
+                .min(most.resources.cpu_millis)
+                .min(self.total.cpu_millis),
             memory: asked.resources.memory.min(most.resources.memory).min(self.total.memory),
         };
-        BuildLimits { resources, disk: asked.disk.min(most.disk), timeout: asked.timeout.min(most.timeout) }
+        BuildLimits {
+            resources,
+            disk: asked.disk.min(most.disk),
+            timeout: asked.timeout.min(most.timeout),
+        }
     }
 
     /// The disk of a build whose file asks for no size.
@@ -57,7 +69,8 @@ impl BuildCaps {
         Build::default().disk.min(self.each.disk)
     }
 
-    /// Processes and threads of all builds together: those of one build for each CPU, and for two at least.
+    /// Processes and threads of all builds together: those of one build for each CPU, and for two
+    /// at least.
     pub fn total_pids(&self) -> u64 {
         let builds = self.total.cpu_millis.div_ceil(1000).max(2);
         self.pids.saturating_mul(builds.into()).min(KERNEL_PIDS_MAX)
@@ -74,7 +87,11 @@ mod tests {
 
     fn limits(cpu_millis: u32, memory_gib: u64, disk_gib: u64, seconds: u64) -> BuildLimits {
         let resources = Resources { cpu_millis, memory: ByteSize(memory_gib << 30) };
-        BuildLimits { resources, disk: ByteSize(disk_gib << 30), timeout: Millis::from_secs(seconds) }
+        BuildLimits {
+            resources,
+            disk: ByteSize(disk_gib << 30),
+            timeout: Millis::from_secs(seconds),
+        }
     }
 
     #[test]

@@ -18,7 +18,8 @@ pub enum Cause {
     Manual,
     /// An artifact that was built elsewhere was imported.
     Import,
-    /// This time of the pipeline's cron expression has come; none for a retry. The build makes a release and deploys it nowhere.
+    /// This time of the pipeline's cron expression has come; none for a retry. The build makes a
+    /// release and deploys it nowhere.
     Schedule(Option<Timestamp>),
     /// A person wants to know whether an artifact can be reproduced. The build makes no release.
     Verify(Box<Verification>),
@@ -34,7 +35,8 @@ impl Cause {
         }
     }
 
-    /// Whether the build only repeats a commit: it stands in for the build of no push, and no push supersedes it.
+    /// Whether the build only repeats a commit: it stands in for the build of no push, and no push
+    /// supersedes it.
     pub fn is_repetition(&self) -> bool {
         matches!(self, Self::Schedule(_) | Self::Verify(_))
     }

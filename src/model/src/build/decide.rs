@@ -1,4 +1,5 @@
-//! Decides when an attempt is lost: its runner did not acknowledge it, no longer has it, or has been silent for too long.
+//! Decides when an attempt is lost: its runner did not acknowledge it, no longer has it, or has
+//! been silent for too long.
 
 use crate::{
     build::{ACKNOWLEDGE_WITHIN, Attempt, LossReason, RUNNER_GRACE},
@@ -16,8 +17,8 @@ pub enum LastHeartbeat {
     Missing(Millis),
 }
 
-/// Decides whether `attempt` is lost. `watched` is the time for which the present leader has watched it, so that a new leader gives every
-/// runner the whole grace.
+/// Decides whether `attempt` is lost. `watched` is the time for which the present leader has
+/// watched it, so that a new leader gives every runner the whole grace.
 pub fn lost(attempt: &Attempt, heartbeat: LastHeartbeat, watched: Millis) -> Option<LossReason> {
     match heartbeat {
         LastHeartbeat::WithAttempt => None,
@@ -52,13 +53,25 @@ mod tests {
 
     #[test]
     fn attempt_is_lost_when_its_runner_does_not_take_it_or_stays_silent_beyond_the_grace() {
-        let lost = |acknowledged, heartbeat, watched| lost(&attempt(acknowledged), heartbeat, Millis(watched));
+        let lost = |acknowledged, heartbeat, watched| {
+            lost(&attempt(acknowledged), heartbeat, Millis(watched))
+        };
         assert_eq!(lost(true, LastHeartbeat::WithAttempt, 3_600_000), None);
         assert_eq!(lost(false, LastHeartbeat::WithoutAttempt, 4_999), None);
-        assert_eq!(lost(false, LastHeartbeat::WithoutAttempt, 5_000), Some(LossReason::NotAcknowledged));
+        assert_eq!(
+            lost(false, LastHeartbeat::WithoutAttempt, 5_000),
+            Some(LossReason::NotAcknowledged)
+        );
         assert_eq!(lost(true, LastHeartbeat::WithoutAttempt, 5_000), Some(LossReason::NotOnRunner));
         assert_eq!(lost(true, LastHeartbeat::Missing(Millis(29_999)), 60_000), None);
-        assert_eq!(lost(true, LastHeartbeat::Missing(Millis(60_000)), 29_999), None, "a new leader gives the whole grace");
-        assert_eq!(lost(true, LastHeartbeat::Missing(Millis(30_000)), 30_000), Some(LossReason::RunnerSilent));
+        assert_eq!(
+            lost(true, LastHeartbeat::Missing(Millis(60_000)), 29_999),
+            None,
+            "a new leader gives the whole grace"
+        );
+        assert_eq!(
+            lost(true, LastHeartbeat::Missing(Millis(30_000)), 30_000),
+            Some(LossReason::RunnerSilent)
+        );
     }
 }

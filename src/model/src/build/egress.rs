@@ -1,11 +1,13 @@
-//! The egress ledger: the hosts that a build reached or was refused, how often, and with how many bytes. Knows nothing of sockets.
+//! The egress ledger: the hosts that a build reached or was refused, how often, and with how many
+//! bytes. Knows nothing of sockets.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::pipeline_file::{DESTINATIONS_MAX, HOST_BYTES_MAX};
 
-/// The most entries of connections that were not made. They are bounded apart, so that a build cannot crowd out what it reached.
+/// The most entries of connections that were not made. They are bounded apart, so that a build
+/// cannot crowd out what it reached.
 const REFUSALS_MAX: usize = 16;
 
 /// The end of a build's try to reach a host.
@@ -74,14 +76,16 @@ pub struct EgressLedger {
     pub entries: Vec<EgressEntry>,
     /// Tries beyond the bounds of `entries`.
     pub omitted: u64,
-    /// Whether the traffic of a phase is unknown, since its relay was killed or it was not isolated.
+    /// Whether the traffic of a phase is unknown, since its relay was killed or it was not
+    /// isolated.
     pub is_incomplete: bool,
 }
 
 impl EgressLedger {
     /// Counts `entry`. Its host may be any text, and is made safe to print.
     pub fn add(&mut self, mut entry: EgressEntry) {
-        let printable = |c: char| if c.is_ascii_alphanumeric() || "-_.*".contains(c) { c } else { '?' };
+        let printable =
+            |c: char| if c.is_ascii_alphanumeric() || "-_.*".contains(c) { c } else { '?' };
         entry.host = entry.host.chars().take(HOST_BYTES_MAX).map(printable).collect();
         let reached = self.entries.partition_point(|kept| kept.outcome == EgressOutcome::Reached);
         let is_full = match entry.outcome {
@@ -119,7 +123,13 @@ mod tests {
 
     #[test]
     fn flood_of_refusals_is_counted_and_hides_nothing_that_was_reached() {
-        let refused = |number| EgressEntry::once(&format!("{number}\x1b{}", "é".repeat(999)), None, EgressOutcome::NotListed);
+        let refused = |number| {
+            EgressEntry::once(
+                &format!("{number}\x1b{}", "é".repeat(999)),
+                None,
+                EgressOutcome::NotListed,
+            )
+        };
         let reached = EgressEntry {
             sent_bytes: u64::MAX,
             received_bytes: 2,
@@ -128,17 +138,23 @@ mod tests {
         let entries = (0..1000).map(refused).chain([reached.clone(), reached.clone()]).collect();
         let mut ledger = EgressLedger { entries, ..EgressLedger::default() };
         ledger.bound();
-        assert_eq!((ledger.entries.len(), ledger.omitted), (REFUSALS_MAX + 1, 1000 - REFUSALS_MAX as u64));
+        assert_eq!(
+            (ledger.entries.len(), ledger.omitted),
+            (REFUSALS_MAX + 1, 1000 - REFUSALS_MAX as u64)
+        );
         assert_eq!(ledger.entries[0], EgressEntry { count: 2, received_bytes: 4, ..reached });
         assert_eq!(ledger.entries[1].host, format!("0{}", "?".repeat(HOST_BYTES_MAX - 1)));
     }
 
     #[test]
     fn merge_keeps_refusals_beside_what_was_reached_and_that_traffic_is_unknown() {
-        let refused = |number| EgressEntry::once(&format!("h{number:02}.test"), None, EgressOutcome::NotListed);
+        let refused = |number| {
+            EgressEntry::once(&format!("h{number:02}.test"), None, EgressOutcome::NotListed)
+        };
         let reached = EgressEntry::once("a.test", Some(1), EgressOutcome::Reached);
         let entries = [reached].into_iter().chain((0..REFUSALS_MAX).map(refused)).collect();
-        let (phase, mut total) = (EgressLedger { entries, omitted: 0, is_incomplete: true }, EgressLedger::default());
+        let (phase, mut total) =
+            (EgressLedger { entries, omitted: 0, is_incomplete: true }, EgressLedger::default());
         total.merge(phase.clone());
         total.merge(EgressLedger::default());
         assert_eq!(total, phase);

@@ -1,5 +1,5 @@
-//! Picks the lines of a log that match, with their neighbors: a search, or the log folded around its errors. Takes the same memory
-//! whatever the log. Knows nothing of where logs are kept.
+//! Picks the lines of a log that match, with their neighbors: a search, or the log folded around
+//! its errors. Takes the same memory whatever the log. Knows nothing of where logs are kept.
 
 use std::{collections::VecDeque, sync::LazyLock};
 
@@ -22,7 +22,8 @@ const LINE_BYTES_MAX: usize = 2 << 10;
 /// The last lines, which a folded log always has: not every failure says that it is one.
 const END_LINES: usize = 10;
 
-/// Words of compilers, test runners, package managers and shells. Neither `-Werror`, `error.c` nor `0 failed` is among them.
+/// Words of compilers, test runners, package managers and shells. Neither `-Werror`, `error.c` nor
+/// `0 failed` is among them.
 const ERRORS: &str = concat!(
     r"(?-u)\b(?i:error|fatal|panic)(?:\[\w+\]| [A-Z]+\d+)?:(?: |$)|\w(?:Error|Exception)(?:: |$)|\b(?:ERROR|FATAL|FAIL|FAILED|FAILURE)\b",
     r"|npm (?:ERR!|error)|panicked at|^Traceback |^not ok |: \*\*\* |undefined reference|Segmentation fault|: (?:command )?not found",
@@ -31,7 +32,8 @@ const ERRORS: &str = concat!(
 
 /// The place of the first line of `text` that looks like an error, counted from 0.
 pub fn first_error(text: &str) -> Option<u64> {
-    static PATTERN: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(&format!("(?mR){ERRORS}")).ok());
+    static PATTERN: LazyLock<Option<Regex>> =
+        LazyLock::new(|| Regex::new(&format!("(?mR){ERRORS}")).ok());
     let text = without_colors(text);
     let found = PATTERN.as_ref()?.find(&text)?;
     Some(text[..found.start()].matches('\n').count() as u64)
@@ -72,12 +74,16 @@ pub struct LineFilter {
 }
 
 impl LineFilter {
-    /// A filter for lines that contain `search` in any case, or without it for errors. None if an argument is beyond its bound.
+    /// A filter for lines that contain `search` in any case, or without it for errors. None if an
+    /// argument is beyond its bound.
     pub fn new(search: Option<&str>, context: u32) -> Option<Self> {
-        if context > CONTEXT_LINES_MAX || search.is_some_and(|text| text.chars().count() > SEARCH_CHARS_MAX) {
+        if context > CONTEXT_LINES_MAX
+            || search.is_some_and(|text| text.chars().count() > SEARCH_CHARS_MAX)
+        {
             return None;
         }
-        let pattern = search.map_or_else(|| ERRORS.to_owned(), |text| format!("(?i){}", regex::escape(text)));
+        let pattern =
+            search.map_or_else(|| ERRORS.to_owned(), |text| format!("(?i){}", regex::escape(text)));
         Some(Self {
             pattern: Regex::new(&pattern).ok()?,
             context: context as usize,
@@ -97,7 +103,12 @@ impl LineFilter {
         }
         for part in without_colors(&chunk.text).split_inclusive('\n') {
             let number = self.excerpt.line_count + 1;
-            let line = self.open.get_or_insert(ExcerptLine { number, at: chunk.at, text: String::new(), is_match: false });
+            let line = self.open.get_or_insert(ExcerptLine {
+                number,
+                at: chunk.at,
+                text: String::new(),
+                is_match: false,
+            });
             if !line.is_match || line.text.len() <= LINE_BYTES_MAX {
                 line.text.push_str(part.trim_end_matches(['\r', '\n']));
                 let found = self.pattern.find(&line.text).map(|found| found.start());
@@ -145,8 +156,11 @@ impl LineFilter {
 /// Cuts a long line to the part around a match, or to its end, where one may have begun.
 fn shorten(text: &mut String, found: Option<usize>) {
     let Some(last @ 1..) = text.len().checked_sub(LINE_BYTES_MAX) else { return };
-    let start = text.floor_char_boundary(found.map_or(last, |at| at.saturating_sub(LINE_BYTES_MAX / 4).min(last)));
-    let end = if found.is_some() { text.ceil_char_boundary(start + LINE_BYTES_MAX) } else { text.len() };
+    let start = text.floor_char_boundary(
+        found.map_or(last, |at| at.saturating_sub(LINE_BYTES_MAX / 4).min(last)),
+    );
+    let end =
+        if found.is_some() { text.ceil_char_boundary(start + LINE_BYTES_MAX) } else { text.len() };
     let dots = |is_cut: bool| if is_cut { "…" } else { "" };
     *text = [dots(start > 0), &text[start..end], dots(end < text.len())].concat();
 }
@@ -174,10 +188,14 @@ mod tests {
     #[test]
     fn folded_log_has_errors_with_their_neighbors_and_its_end() {
         let quiet = "cc -Werror error.c: 0 failed, 0 errors in std::error::Error\n".repeat(20);
-        let found = excerpt(None, 1, &[&quiet, "a.c:1: \x1b[31merror\x1b[0m: no\nKeyError: 1\n", &quiet]);
+        let found =
+            excerpt(None, 1, &[&quiet, "a.c:1: \x1b[31merror\x1b[0m: no\nKeyError: 1\n", &quiet]);
         let numbers: Vec<_> = found.lines.iter().map(|line| line.number).collect();
         assert_eq!(numbers, (20..=23).chain(33..=42).collect::<Vec<u64>>());
-        assert_eq!((found.line_count, found.match_count, found.lines[1].text.as_str()), (42, 2, "a.c:1: error: no"));
+        assert_eq!(
+            (found.line_count, found.match_count, found.lines[1].text.as_str()),
+            (42, 2, "a.c:1: error: no")
+        );
         let errors = "error[E0308]: x\nmake: *** [all] Error 2\n[ERROR] x\nnpm error x\n--- FAIL: TestA\nsh: 1: x: not found";
         assert_eq!(excerpt(None, 0, &[errors]).match_count, 6);
     }
@@ -189,17 +207,32 @@ mod tests {
             let text = excerpt(Some("needle"), 0, &[&line]).lines.remove(0).text;
             (text.starts_with('…'), text.ends_with('…'))
         };
-        assert_eq!([format!("needle{long}"), format!("{long}needle")].map(dots), [(false, true), (true, false)]);
+        assert_eq!(
+            [format!("needle{long}"), format!("{long}needle")].map(dots),
+            [(false, true), (true, false)]
+        );
     }
 
     #[test]
     fn search_finds_text_across_chunks_of_a_long_line_and_keeps_little() {
         let long = "€".repeat(5000);
-        let found = excerpt(Some("nee.dle"), 0, &["neexdle\n", &long, &format!("{long}NEE"), &format!(".dle{long}"), &long]);
-        let [ExcerptLine { number: 2, text, is_match: true, .. }] = &found.lines[..] else { panic!("{found:?}") };
-        assert!(text.contains("€NEE.dle€") && text.ends_with('…') && text.len() < LINE_BYTES_MAX + 12);
+        let found = excerpt(
+            Some("nee.dle"),
+            0,
+            &["neexdle\n", &long, &format!("{long}NEE"), &format!(".dle{long}"), &long],
+        );
+        let [ExcerptLine { number: 2, text, is_match: true, .. }] = &found.lines[..] else {
+            panic!("{found:?}")
+        };
+        assert!(
+            text.contains("€NEE.dle€") && text.ends_with('…') && text.len() < LINE_BYTES_MAX + 12
+        );
         let many = excerpt(Some("y"), 2, &[&"y\n".repeat(5000)]);
         assert_eq!((many.lines.len(), many.match_count), (LINES_MAX + 2, 5000));
-        assert_eq!(excerpt(Some("no"), 0, &["no such", " file\n"]).lines[0].text, "no such file", "the rest of its line");
+        assert_eq!(
+            excerpt(Some("no"), 0, &["no such", " file\n"]).lines[0].text,
+            "no such file",
+            "the rest of its line"
+        );
     }
 }

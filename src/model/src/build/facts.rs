@@ -1,5 +1,5 @@
-//! All that an attempt learns beside its outcome, on its way from the runner to the build's record and its provenance. Knows nothing of
-//! how any of it is found out.
+//! All that an attempt learns beside its outcome, on its way from the runner to the build's record
+//! and its provenance. Knows nothing of how any of it is found out.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
-//! Indexes of builds: the open and the queued ones, and the load of pipelines and runners. Updated wherever a build is written, so that
-//! no rule has to scan all open builds.
+//! Indexes of builds: the open and the queued ones, and the load of pipelines and runners. Updated
+//! wherever a build is written, so that no rule has to scan all open builds.
 
 use serde::{Deserialize, Serialize};
 
@@ -36,12 +36,15 @@ pub struct QueuedBuild {
     /// Time at which it last entered the queue.
     pub queued_at: Timestamp,
     pub is_of_default_branch: bool,
-    /// The runner that gets it only if no other could: the one whose artifact it verifies, or else the one that lost it last.
+    /// The runner that gets it only if no other could: the one whose artifact it verifies, or else
+    /// the one that lost it last.
     pub avoided: Option<RunnerName>,
-    /// The runner of each lost attempt, oldest first. One that only found its place too small does not count.
+    /// The runner of each lost attempt, oldest first. One that only found its place too small does
+    /// not count.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_by: Vec<RunnerName>,
-    /// Whether it is in no hurry: it is never a hotfix, and waits for a busy runner rather than take the avoided one.
+    /// Whether it is in no hurry: it is never a hotfix, and waits for a busy runner rather than
+    /// take the avoided one.
     pub is_repetition: bool,
 }
 
@@ -51,11 +54,20 @@ impl QueuedBuild {
         if build.state != BuildState::Queued || build.live_attempt().is_some() {
             return None;
         }
-        let is_lost = |attempt: &&Attempt| !matches!(attempt.end, Some(AttemptEnd::Lost(LossReason::NeedsMore(_))));
-        let lost_by = build.attempts.iter().filter(is_lost).map(|attempt| attempt.runner.clone()).collect();
+        let is_lost = |attempt: &&Attempt| {
+            !matches!(attempt.end, Some(AttemptEnd::Lost(LossReason::NeedsMore(_))))
+        };
+        let lost_by =
+            build.attempts.iter().filter(is_lost).map(|attempt| attempt.runner.clone()).collect();
         let lost = build.attempts.last().filter(is_lost);
-        let avoided = build.verification().and_then(|first| first.runner.as_ref()).or(lost.map(|last| &last.runner)).cloned();
-        let Build { id, pipeline, git_ref, resources, queued_at, is_of_default_branch, cause, .. } = build;
+        let avoided = build
+            .verification()
+            .and_then(|first| first.runner.as_ref())
+            .or(lost.map(|last| &last.runner))
+            .cloned();
+        let Build {
+            id, pipeline, git_ref, resources, queued_at, is_of_default_branch, cause, ..
+        } = build;
         let (build, pipeline, git_ref) = (*id, pipeline.clone(), git_ref.clone());
         Some(Self {
             build,
@@ -169,7 +181,12 @@ pub struct LiveAttempt {
 impl LiveAttempt {
     fn of(build: &Build) -> Option<Self> {
         let attempt = build.live_attempt()?;
-        Some(Self { runner: attempt.runner.clone(), build: build.id, attempt: attempt.number, resources: build.resources })
+        Some(Self {
+            runner: attempt.runner.clone(),
+            build: build.id,
+            attempt: attempt.number,
+            resources: build.resources,
+        })
     }
 }
 
@@ -199,8 +216,13 @@ impl Record for RunnerLoad {
     }
 }
 
-/// Updates the indexes for a build that changed from `before` to `after`. None stands for a build that is not in state.
-pub(crate) fn update<T: Tables>(tables: &mut T, before: Option<&Build>, after: Option<&Build>) -> Result<(), TablesError> {
+/// Updates the indexes for a build that changed from `before` to `after`. None stands for a build
+/// that is not in state.
+pub(crate) fn update<T: Tables>(
+    tables: &mut T,
+    before: Option<&Build>,
+    after: Option<&Build>,
+) -> Result<(), TablesError> {
     before.map_or(Ok(()), |before| super::cache::state::follow_build(tables, before, after))?;
     let (listed_before, listed) = (before.map(BuildByPipeline::of), after.map(BuildByPipeline::of));
     match (&listed_before, &listed) {
@@ -208,19 +230,26 @@ pub(crate) fn update<T: Tables>(tables: &mut T, before: Option<&Build>, after: O
         (before, Some(after)) if before.as_ref() != Some(after) => tables.put(after)?,
         _ => {}
     }
-    let open_state = |build: Option<&Build>| build.map(|build| build.state).filter(|state| !state.is_end());
+    let open_state =
+        |build: Option<&Build>| build.map(|build| build.state).filter(|state| !state.is_end());
     let (state_before, state) = (open_state(before), open_state(after));
     if state_before != state {
-        state_before.map_or(Ok(()), |state| change_count(tables, state, |count| count.saturating_sub(1)))?;
+        state_before
+            .map_or(Ok(()), |state| change_count(tables, state, |count| count.saturating_sub(1)))?;
         state.map_or(Ok(()), |state| change_count(tables, state, |count| count + 1))?;
     }
-    let (queued_before, queued) = (before.and_then(QueuedBuild::of), after.and_then(QueuedBuild::of));
+    let (queued_before, queued) =
+        (before.and_then(QueuedBuild::of), after.and_then(QueuedBuild::of));
     if queued_before != queued {
         if let Some(QueuedBuild { pipeline, git_ref, build, .. }) = &queued_before {
             tables.delete::<QueuedByRef>(&queued_by_ref_prefix(pipeline, git_ref).then(build.0))?;
         }
         if let Some(QueuedBuild { pipeline, git_ref, build, .. }) = &queued {
-            tables.put(&QueuedByRef { pipeline: pipeline.clone(), git_ref: git_ref.clone(), build: *build })?;
+            tables.put(&QueuedByRef {
+                pipeline: pipeline.clone(),
+                git_ref: git_ref.clone(),
+                build: *build,
+            })?;
         }
         replace(tables, queued_before.as_ref(), queued.as_ref())?;
     }
@@ -242,30 +271,43 @@ pub(crate) fn update<T: Tables>(tables: &mut T, before: Option<&Build>, after: O
     }
     let is_open = |build: &&Build| !build.state.is_end();
     let open_of = |build: &Build| OpenBuild { build: build.id, pipeline: build.pipeline.clone() };
-    let (open_before, open) = (before.filter(is_open).map(open_of), after.filter(is_open).map(open_of));
+    let (open_before, open) =
+        (before.filter(is_open).map(open_of), after.filter(is_open).map(open_of));
     if open_before != open {
         replace(tables, open_before.as_ref(), open.as_ref())?;
     }
     let Some(pipeline) = before.or(after).map(|build| &build.pipeline) else { return Ok(()) };
     let of = |is: bool| u32::from(is);
-    let (was, is) = ((of(open_before.is_some()), of(live_before.is_some())), (of(open.is_some()), of(live.is_some())));
+    let (was, is) = (
+        (of(open_before.is_some()), of(live_before.is_some())),
+        (of(open.is_some()), of(live.is_some())),
+    );
     if was == is {
         return Ok(());
     }
     let kept = tables.get(&key(pipeline.as_str()))?;
-    let mut load = kept.unwrap_or_else(|| PipelineLoad { pipeline: pipeline.clone(), open: 0, running: 0 });
+    let mut load =
+        kept.unwrap_or_else(|| PipelineLoad { pipeline: pipeline.clone(), open: 0, running: 0 });
     load.open = load.open + is.0 - was.0;
     load.running = load.running + is.1 - was.1;
     if load.open == 0 { tables.delete::<PipelineLoad>(&load.key()) } else { tables.put(&load) }
 }
 
-fn change_count<T: Tables>(tables: &mut T, state: BuildState, change: impl FnOnce(u64) -> u64) -> Result<(), TablesError> {
+fn change_count<T: Tables>(
+    tables: &mut T,
+    state: BuildState,
+    change: impl FnOnce(u64) -> u64,
+) -> Result<(), TablesError> {
     let kept: Option<BuildCount> = tables.get(&key(state.name()))?;
     let count = BuildCount { state, count: change(kept.map_or(0, |kept| kept.count)) };
     if count.count == 0 { tables.delete::<BuildCount>(&count.key()) } else { tables.put(&count) }
 }
 
-fn replace<T: Tables, R: Record>(tables: &mut T, before: Option<&R>, after: Option<&R>) -> Result<(), TablesError> {
+fn replace<T: Tables, R: Record>(
+    tables: &mut T,
+    before: Option<&R>,
+    after: Option<&R>,
+) -> Result<(), TablesError> {
     if let Some(before) = before {
         tables.delete::<R>(&before.key())?;
     }
@@ -278,7 +320,11 @@ fn change_runner_load<T: Tables>(
     change: impl FnOnce(&mut RunnerLoad),
 ) -> Result<(), TablesError> {
     let kept = tables.get(&key(runner.as_str()))?;
-    let mut load = kept.unwrap_or_else(|| RunnerLoad { runner: runner.clone(), attempts: 0, resources: Resources::NONE });
+    let mut load = kept.unwrap_or_else(|| RunnerLoad {
+        runner: runner.clone(),
+        attempts: 0,
+        resources: Resources::NONE,
+    });
     change(&mut load);
     if load.attempts == 0 { tables.delete::<RunnerLoad>(&load.key()) } else { tables.put(&load) }
 }

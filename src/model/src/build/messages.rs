@@ -1,5 +1,5 @@
-//! Messages of the session between a runner and a server: assignments down, heartbeats up, and the logs that somebody follows. Reports
-//! and uploads are requests of their own.
+//! Messages of the session between a runner and a server: assignments down, heartbeats up, and the
+//! logs that somebody follows. Reports and uploads are requests of their own.
 
 use std::collections::BTreeSet;
 
@@ -31,9 +31,11 @@ pub enum RunnerToServer {
         version: u16,
         info: RunnerInfo,
     },
-    /// Sent once the runner has acted on the session's first assignments, then on each change and every [`RUNNER_HEARTBEAT_EVERY`].
+    /// Sent once the runner has acted on the session's first assignments, then on each change and
+    /// every [`RUNNER_HEARTBEAT_EVERY`].
     Heartbeat(RunnerStatus),
-    /// The one answer to a [`ServerToRunner::ReadLog`], as soon as there is a line. Without lines, the log has ended.
+    /// The one answer to a [`ServerToRunner::ReadLog`], as soon as there is a line. Without lines,
+    /// the log has ended.
     Log { reader: u64, chunks: Vec<LogChunk> },
 }
 
@@ -46,7 +48,8 @@ pub struct RunnerInfo {
     pub arch: String,
     /// Whether it has a scale hook.
     pub is_pooled: bool,
-    /// Whether it takes no builds. Its resources are then those of each machine that its scale hook starts.
+    /// Whether it takes no builds. Its resources are then those of each machine that its scale hook
+    /// starts.
     pub is_launcher: bool,
 }
 
@@ -72,18 +75,21 @@ pub enum PoolAdvice {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RunnerStatus {
     pub attempts: BTreeSet<AttemptKey>,
-    /// False while it deletes attempts that were given up in its absence, and while it leaves its pool.
+    /// False while it deletes attempts that were given up in its absence, and while it leaves its
+    /// pool.
     pub accepts_work: bool,
 }
 
 /// Messages of a server to a runner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerToRunner {
-    /// All that should run there. The first frame of a session, and sent again when an attempt is added, canceled or over.
+    /// All that should run there. The first frame of a session, and sent again when an attempt is
+    /// added, canceled or over.
     Assignments(Vec<Assignment>),
     /// The answer to each heartbeat.
     Heartbeat,
-    /// The answer to each heartbeat of a runner that belongs to a pool, in the place of `Heartbeat`.
+    /// The answer to each heartbeat of a runner that belongs to a pool, in the place of
+    /// `Heartbeat`.
     Pool(PoolAdvice),
     /// Asks for the next batch of a log. A slow reader asks later, so nothing is queued for it.
     ReadLog {
@@ -138,7 +144,15 @@ mod tests {
     #[test]
     fn chunk_counts_against_a_batch_with_each_byte_of_phase_and_text_and_also_when_it_is_empty() {
         let bytes = |phase: &str, text: &str| {
-            LogChunk { start: 0, end: 0, at: Timestamp(1), stderr: false, phase: phase.into(), text: text.into() }.bytes()
+            LogChunk {
+                start: 0,
+                end: 0,
+                at: Timestamp(1),
+                stderr: false,
+                phase: phase.into(),
+                text: text.into(),
+            }
+            .bytes()
         };
         assert!(bytes("", "") >= 24, "its offsets and its time");
         assert_eq!(bytes("test", "5 €\n"), bytes("", "") + 10);

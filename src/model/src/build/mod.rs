@@ -29,9 +29,11 @@ mod transition;
 pub use self::apply::OUTPUT_BYTES_MAX;
 pub use self::cause::{Cause, Verification};
 pub use self::index::{
-    BuildByPipeline, BuildCount, LiveAttempt, OpenBuild, PipelineLoad, QueuedBuild, QueuedByRef, RunnerLoad, queued_by_ref_prefix,
+    BuildByPipeline, BuildCount, LiveAttempt, OpenBuild, PipelineLoad, QueuedBuild, QueuedByRef,
+    RunnerLoad, queued_by_ref_prefix,
 };
 pub use self::state::{
-    ACKNOWLEDGE_WITHIN, ATTEMPTS_MAX, Attempt, AttemptEnd, Build, BuildByCommit, BuildFailure, BuildState, LossReason, Phase,
-    PhaseRecord, RUNNER_GRACE, Resources, Runner, RunnerState, SingleUse, is_fork_ref,
+    ACKNOWLEDGE_WITHIN, ATTEMPTS_MAX, Attempt, AttemptEnd, Build, BuildByCommit, BuildFailure,
+    BuildState, LossReason, Phase, PhaseRecord, RUNNER_GRACE, Resources, Runner, RunnerState,
+    SingleUse, is_fork_ref,
 };

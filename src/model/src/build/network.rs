@@ -1,4 +1,5 @@
-//! The table `[network]` of a runner: the most that builds may reach, and the site's CA and proxy. Must not know how it is enforced.
+//! The table `[network]` of a runner: the most that builds may reach, and the site's CA and proxy.
+//! Must not know how it is enforced.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +17,8 @@ use crate::pipeline_file::{Destination, is_host_name};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkSettings {
-    /// Hosts that pipeline files may list. None means `*`; but nothing for a fork, and behind a proxy, which hides the addresses of names.
+    /// Hosts that pipeline files may list. None means `*`; but nothing for a fork, and behind a
+    /// proxy, which hides the addresses of names.
     pub allow: Option<Vec<HostPattern>>,
     /// Addresses of names, in place of those that the machine resolves.
     pub hosts: BTreeMap<String, IpAddr>,
@@ -30,61 +32,88 @@ pub struct NetworkSettings {
 impl NetworkSettings {
     /// The proxy through which `host` is reached.
     pub fn proxy_for(&self, host: &str, port: u16) -> Option<&Proxy> {
-        self.proxy.as_ref().filter(|_| !self.no_proxy.iter().any(|pattern| pattern.matches(host, port)))
+        self.proxy
+            .as_ref()
+            .filter(|_| !self.no_proxy.iter().any(|pattern| pattern.matches(host, port)))
     }
 
     /// Whether a pipeline file may list `destination`. Its addresses are judged at each connection.
     pub fn allows(&self, destination: &Destination, is_of_fork: bool) -> bool {
         match &self.allow {
-            Some(patterns) => patterns.iter().any(|pattern| pattern.matches(&destination.host, destination.port)),
+            Some(patterns) => {
+                patterns.iter().any(|pattern| pattern.matches(&destination.host, destination.port))
+            }
             None => self.proxy.is_none() && !is_of_fork,
         }
     }
 
-    /// Judges `address` as that of `destination`. `is_ours` says that it belongs to the runner's machine or to a server.
+    /// Judges `address` as that of `destination`. `is_ours` says that it belongs to the runner's
+    /// machine or to a server.
     ///
     /// # Errors
-    /// For a private address unless a pattern other than `*` matches, and for a protected one unless it is listed with this port.
-    pub fn judge(&self, destination: &Destination, address: IpAddr, is_ours: bool) -> Result<(), EgressOutcome> {
+    /// For a private address unless a pattern other than `*` matches, and for a protected one
+    /// unless it is listed with this port.
+    pub fn judge(
+        &self,
+        destination: &Destination,
+        address: IpAddr,
+        is_ours: bool,
+    ) -> Result<(), EgressOutcome> {
         let (text, port) = (address.to_canonical().to_string(), destination.port);
         let mut patterns = self.allow.iter().flatten();
         if is_ours || is_protected(address) {
-            let is_granted = patterns.any(|pattern| pattern.host == text && pattern.port == Some(port));
+            let is_granted =
+                patterns.any(|pattern| pattern.host == text && pattern.port == Some(port));
             return if is_granted { Ok(()) } else { Err(EgressOutcome::ProtectedAddress) };
         }
-        let is_named = patterns
-            .any(|pattern| pattern.host != "*" && (pattern.matches(&destination.host, port) || pattern.matches(&text, port)));
+        let is_named = patterns.any(|pattern| {
+            pattern.host != "*"
+                && (pattern.matches(&destination.host, port) || pattern.matches(&text, port))
+        });
         if is_named || is_public(address) { Ok(()) } else { Err(EgressOutcome::PrivateAddress) }
     }
 }
 
-/// The IPv4 address that an IPv6 one leads to, as a mapped one or through NAT64 or 6to4. Any other stays as it is.
+/// The IPv4 address that an IPv6 one leads to, as a mapped one or through NAT64 or 6to4. Any other
+/// stays as it is.
 pub fn final_address(address: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = address else { return address };
     match v6.segments() {
-        [0, 0, 0, 0, 0, 0xffff, high, low] | [0x64, 0xff9b, 0, 0, 0, 0, high, low] | [0x2002, high, low, ..] => {
+        [0, 0, 0, 0, 0, 0xffff, high, low]
+        | [0x64, 0xff9b, 0, 0, 0, 0, high, low]
+        | [0x2002, high, low, ..] => {
             Ipv4Addr::from((u32::from(high) << 16) | u32::from(low)).into()
         }
         _ => address,
     }
 }
 
-/// Loopback, link-local, multicast, and the metadata services that Alibaba, Azure, Oracle, AWS and Google have outside of those.
+/// Loopback, link-local, multicast, and the metadata services that Alibaba, Azure, Oracle, AWS and
+/// Google have outside of those.
 fn is_protected(address: IpAddr) -> bool {
     match final_address(address) {
         IpAddr::V4(v4) => {
             matches!(
                 v4.octets(),
-                [0 | 127 | 224..=255, ..] | [169, 254, ..] | [100, 100, 100, 200] | [168, 63, 129, 16] | [192, 0, 0, _]
+                [0 | 127 | 224..=255, ..]
+                    | [169, 254, ..]
+                    | [100, 100, 100, 200]
+                    | [168, 63, 129, 16]
+                    | [192, 0, 0, _]
             )
         }
-        IpAddr::V6(v6) => matches!(v6.segments(), [0 | 0xfe80..=0xffff, ..] | [0xfd00, 0xec2 | 0xc1, ..] | [0xfd20, 0xce, ..]),
+        IpAddr::V6(v6) => matches!(
+            v6.segments(),
+            [0 | 0xfe80..=0xffff, ..] | [0xfd00, 0xec2 | 0xc1, ..] | [0xfd20, 0xce, ..]
+        ),
     }
 }
 
 fn is_public(address: IpAddr) -> bool {
     match final_address(address) {
-        IpAddr::V4(v4) => !v4.is_private() && !matches!(v4.octets(), [100, 64..=127, ..] | [198, 18 | 19, ..]),
+        IpAddr::V4(v4) => {
+            !v4.is_private() && !matches!(v4.octets(), [100, 64..=127, ..] | [198, 18 | 19, ..])
+        }
         IpAddr::V6(v6) => matches!(v6.segments(), [0x2000..=0x3fff, ..]),
     }
 }
@@ -115,12 +144,15 @@ impl TryFrom<String> for HostPattern {
         if let Ok(address) = text.parse::<IpAddr>() {
             return Ok(Self { host: address.to_string(), port: None });
         }
-        let (host, port) = text.split_once(':').map_or((text.as_str(), None), |(host, port)| (host, Some(port)));
+        let (host, port) =
+            text.split_once(':').map_or((text.as_str(), None), |(host, port)| (host, Some(port)));
         match port.map(str::parse::<u16>).transpose() {
             Ok(port) if host == "*" || is_host_name(host.strip_prefix("*.").unwrap_or(host)) => {
                 Ok(Self { host: host.to_ascii_lowercase(), port })
             }
-            _ => Err(format!("`{text}` is no host: write a name, an address, `*.DOMAIN` or `*`, with or without `:PORT`")),
+            _ => Err(format!(
+                "`{text}` is no host: write a name, an address, `*.DOMAIN` or `*`, with or without `:PORT`"
+            )),
         }
     }
 }
@@ -148,7 +180,11 @@ pub struct Proxy {
 impl Proxy {
     /// The proxy as it was written, with its password.
     pub fn url(&self) -> String {
-        format!("http://{}{}", self.login.as_ref().map(|login| format!("{login}@")).unwrap_or_default(), self.address)
+        format!(
+            "http://{}{}",
+            self.login.as_ref().map(|login| format!("{login}@")).unwrap_or_default(),
+            self.address
+        )
     }
 }
 
@@ -164,9 +200,13 @@ impl TryFrom<String> for Proxy {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let wrong = "write the proxy as http://HOST:PORT or http://USER:PASSWORD@HOST:PORT";
         let rest = text.strip_prefix("http://").ok_or(wrong)?.trim_end_matches('/');
-        let (login, address) = rest.rsplit_once('@').map_or((None, rest), |(login, address)| (Some(login.to_owned()), address));
+        let (login, address) = rest
+            .rsplit_once('@')
+            .map_or((None, rest), |(login, address)| (Some(login.to_owned()), address));
         match HostPattern::try_from(address.to_owned()) {
-            Ok(HostPattern { host, port: Some(_) }) if !host.starts_with('*') => Ok(Self { address: address.to_owned(), login }),
+            Ok(HostPattern { host, port: Some(_) }) if !host.starts_with('*') => {
+                Ok(Self { address: address.to_owned(), login })
+            }
             _ => Err(wrong),
         }
     }
@@ -191,11 +231,16 @@ mod tests {
     fn operator_bounds_the_list_and_a_proxy_needs_a_bound() {
         let allows = |text: &str, host: &str| settings(text).allows(&host.parse().unwrap(), false);
         assert_eq!(
-            ["", "allow = ['*']"].map(|text| settings(text).allows(&"a.test".parse().unwrap(), true)),
+            ["", "allow = ['*']"]
+                .map(|text| settings(text).allows(&"a.test".parse().unwrap(), true)),
             [false, true],
             "a fork"
         );
-        assert!(allows("", "a.test") && !allows("allow = []", "a.test") && !allows("proxy = 'http://p:1'", "a.test"));
+        assert!(
+            allows("", "a.test")
+                && !allows("allow = []", "a.test")
+                && !allows("proxy = 'http://p:1'", "a.test")
+        );
         let hosts = ["x.a.test", "b.test:9", "x.a.test:80", "a.test", "xa.test", "x.b.test"];
         assert_eq!(
             hosts.map(|host| allows("allow = ['*.A.test:443', 'b.test']", host)),
@@ -205,31 +250,59 @@ mod tests {
 
     #[test]
     fn private_address_needs_a_name_and_protected_one_its_exact_port() {
-        let settings = settings("allow = ['*', '*.site.test', '127.0.0.1', '127.0.0.1:81', '[::1]:81']");
-        let judge =
-            |host: &str, address: &str, is_ours| settings.judge(&host.parse().unwrap(), address.parse().unwrap(), is_ours);
+        let settings =
+            settings("allow = ['*', '*.site.test', '127.0.0.1', '127.0.0.1:81', '[::1]:81']");
+        let judge = |host: &str, address: &str, is_ours| {
+            settings.judge(&host.parse().unwrap(), address.parse().unwrap(), is_ours)
+        };
         for address in ["203.0.113.1", "2001:db8::1", "64:ff9b::cb00:7101"] {
             assert_eq!(judge("a.test", address, false), Ok(()));
             assert_eq!(judge("a.site.test", address, true), Err(EgressOutcome::ProtectedAddress));
         }
         for address in ["10.0.0.1", "100.64.0.1", "fd12::1", "::ffff:192.168.0.1", "2002:a00:1::"] {
-            assert_eq!(judge("a.test", address, false), Err(EgressOutcome::PrivateAddress), "{address}");
+            assert_eq!(
+                judge("a.test", address, false),
+                Err(EgressOutcome::PrivateAddress),
+                "{address}"
+            );
             assert_eq!(judge("a.site.test", address, false), Ok(()));
         }
-        let metadata = ["169.254.169.254", "64:ff9b::a9fe:a9fe", "fd00:ec2::254", "100.100.100.200", "168.63.129.16"];
-        for address in metadata.into_iter().chain(["127.0.0.1", "0.0.0.0", "::", "::1", "::ffff:127.0.0.1", "fe80::1"]) {
-            assert_eq!(judge("a.site.test", address, false), Err(EgressOutcome::ProtectedAddress), "{address}");
+        let metadata = [
+            "169.254.169.254",
+            "64:ff9b::a9fe:a9fe",
+            "fd00:ec2::254",
+            "100.100.100.200",
+            "168.63.129.16",
+        ];
+        for address in metadata.into_iter().chain([
+            "127.0.0.1",
+            "0.0.0.0",
+            "::",
+            "::1",
+            "::ffff:127.0.0.1",
+            "fe80::1",
+        ]) {
+            assert_eq!(
+                judge("a.site.test", address, false),
+                Err(EgressOutcome::ProtectedAddress),
+                "{address}"
+            );
         }
         assert_eq!(
-            ["127.0.0.1", "::1", "127.0.0.2"].map(|address| judge("a.test:81", address, true).is_ok()),
+            ["127.0.0.1", "::1", "127.0.0.2"]
+                .map(|address| judge("a.test:81", address, true).is_ok()),
             [true, true, false]
         );
     }
 
     #[test]
     fn proxy_is_passed_by_where_named_and_never_shows_its_password() {
-        let settings = settings("proxy = 'http://u:hunter2@p.test:3128/'\nno_proxy = ['*.site.test']");
-        assert_eq!(settings.proxy_for("a.test", 443).unwrap().url(), "http://u:hunter2@p.test:3128");
+        let settings =
+            settings("proxy = 'http://u:hunter2@p.test:3128/'\nno_proxy = ['*.site.test']");
+        assert_eq!(
+            settings.proxy_for("a.test", 443).unwrap().url(),
+            "http://u:hunter2@p.test:3128"
+        );
         assert_eq!(settings.proxy_for("a.site.test", 443), None);
         assert!(!format!("{settings:?}").contains("hunter2"));
         assert_eq!(format!("{:?}", settings.proxy), "Some(p.test:3128)");

@@ -1,4 +1,5 @@
-//! The provenance of an artifact: a statement of in-toto with a predicate of SLSA v1, and its check. Knows nothing of signatures.
+//! The provenance of an artifact: a statement of in-toto with a predicate of SLSA v1, and its
+//! check. Knows nothing of signatures.
 
 use serde_json::{Value, json};
 
@@ -40,7 +41,9 @@ impl Provenance<'_> {
             Source::Hosted(name) => format!("urn:groundswell:repository:{name}"),
             Source::Remote(address) => address.clone(),
         };
-        let mut dependencies = vec![json!({ "name": "source", "uri": repository, "digest": { "gitCommit": build.commit } })];
+        let mut dependencies = vec![
+            json!({ "name": "source", "uri": repository, "digest": { "gitCommit": build.commit } }),
+        ];
         dependencies.push(named(&pipeline.file, self.file));
         dependencies.extend(attempt.facts.image.map(|digest| named("image", digest)));
         // SLSA asks for another builder wherever the guarantees differ.
@@ -95,12 +98,22 @@ impl Expected {
         for (claim, stated, expected) in [
             ("type", &statement["predicateType"], Some(PREDICATE_TYPE.to_owned())),
             ("artifact", &statement["subject"][0]["digest"]["sha256"], Some(self.artifact.hex())),
-            ("SBOM", &statement["subject"][1]["digest"]["sha256"], self.sbom.map(|digest| digest.hex())),
+            (
+                "SBOM",
+                &statement["subject"][1]["digest"]["sha256"],
+                self.sbom.map(|digest| digest.hex()),
+            ),
             ("pipeline", &parameters["pipeline"], self.pipeline),
             ("commit", &parameters["commit"], self.commit),
         ] {
-            if let Some(expected) = expected.filter(|expected| stated.as_str() != Some(expected.as_str())) {
-                return Err(WrongClaim { claim, stated: stated.as_str().unwrap_or("none").to_owned(), expected });
+            if let Some(expected) =
+                expected.filter(|expected| stated.as_str() != Some(expected.as_str()))
+            {
+                return Err(WrongClaim {
+                    claim,
+                    stated: stated.as_str().unwrap_or("none").to_owned(),
+                    expected,
+                });
             }
         }
         Ok(())
@@ -124,15 +137,31 @@ mod tests {
         world.ok(BuildAction::Assign { build: id, runner: name("r1") });
         let build: &Build = &world.get::<Build>(key(id.0));
         let pipeline = &world.get::<Pipeline>(key(build.pipeline.as_str()));
-        let (artifact, other, attempt, times) = (Digest::default(), Digest([1; 32]), &build.attempts[0], Default::default());
-        let statement =
-            Provenance { artifact, pipeline, build, attempt, file: other, host: None, cluster: other, times }.statement();
+        let (artifact, other, attempt, times) =
+            (Digest::default(), Digest([1; 32]), &build.attempts[0], Default::default());
+        let statement = Provenance {
+            artifact,
+            pipeline,
+            build,
+            attempt,
+            file: other,
+            host: None,
+            cluster: other,
+            times,
+        }
+        .statement();
         let wrong = |expected: Expected| expected.check(&statement).err().map(|wrong| wrong.claim);
         let (pipeline, commit) = (Some(build.pipeline.to_string()), Some(build.commit.to_string()));
         assert_eq!(wrong(Expected { pipeline, commit, ..Expected::default() }), None);
         assert_eq!(wrong(Expected { artifact: other, ..Expected::default() }), Some("artifact"));
         assert_eq!(wrong(Expected { sbom: Some(other), ..Expected::default() }), Some("SBOM"));
-        assert_eq!(wrong(Expected { pipeline: Some("other".into()), ..Expected::default() }), Some("pipeline"));
-        assert_eq!(wrong(Expected { commit: Some(String::new()), ..Expected::default() }), Some("commit"));
+        assert_eq!(
+            wrong(Expected { pipeline: Some("other".into()), ..Expected::default() }),
+            Some("pipeline")
+        );
+        assert_eq!(
+            wrong(Expected { commit: Some(String::new()), ..Expected::default() }),
+            Some("commit")
+        );
     }
 }

@@ -24,7 +24,10 @@ use crate::{
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn scheduler_input<T: ReadTables>(tables: &T, connected: &BTreeSet<RunnerName>) -> Result<SchedulerInput, TablesError> {
+pub fn scheduler_input<T: ReadTables>(
+    tables: &T,
+    connected: &BTreeSet<RunnerName>,
+) -> Result<SchedulerInput, TablesError> {
     let (mut queue, mut usage, mut runners) = (Vec::new(), BTreeMap::new(), Vec::new());
     tables.for_each(Scan::all(), |queued: QueuedBuild| queue.push(queued))?;
     for name in queue.iter().map(|queued| &queued.pipeline).collect::<BTreeSet<_>>() {
@@ -33,7 +36,11 @@ pub fn scheduler_input<T: ReadTables>(tables: &T, connected: &BTreeSet<RunnerNam
         usage.insert(name.clone(), PipelineUsage { pipeline: Arc::new(pipeline), running });
     }
     for name in connected {
-        let Some(runner) = tables.get::<Runner>(&key(name.as_str()))?.filter(|runner| !runner.is_drained) else { continue };
+        let Some(runner) =
+            tables.get::<Runner>(&key(name.as_str()))?.filter(|runner| !runner.is_drained)
+        else {
+            continue;
+        };
         let load: Option<RunnerLoad> = tables.get(&key(name.as_str()))?;
         let left = load.map_or(runner.resources, |load| runner.resources.less(load.resources));
         runners.push(RunnerCapacity::new(Arc::new(runner), left));
@@ -41,13 +48,19 @@ pub fn scheduler_input<T: ReadTables>(tables: &T, connected: &BTreeSet<RunnerNam
     Ok(SchedulerInput { queue, usage, runners, at: Cluster::load(tables)?.clock.now })
 }
 
-/// The resources that a pipeline's newest release asked for. They stand in for those of a build whose file nobody has read yet.
+/// The resources that a pipeline's newest release asked for. They stand in for those of a build
+/// whose file nobody has read yet.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn expected_resources<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Resources, TablesError> {
+pub fn expected_resources<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Resources, TablesError> {
     let newest: Vec<Release> = tables.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?;
-    Ok(Resources::asked_by(&newest.into_iter().next().map(|release| release.file.build).unwrap_or_default()))
+    Ok(Resources::asked_by(
+        &newest.into_iter().next().map(|release| release.file.build).unwrap_or_default(),
+    ))
 }
 
 /// Whether all builds wait, since there is no room for their artifacts.
@@ -72,33 +85,48 @@ pub struct QueueStatus {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn queue_status<T: ReadTables>(tables: &T, connected: &BTreeSet<RunnerName>) -> Result<QueueStatus, TablesError> {
+pub fn queue_status<T: ReadTables>(
+    tables: &T,
+    connected: &BTreeSet<RunnerName>,
+) -> Result<QueueStatus, TablesError> {
     let found = scheduler_input(tables, connected)?;
     if is_queue_held(tables)? {
-        let waits = found.queue.iter().map(|queued| (queued.build, BuildWait::ContentFull)).collect();
+        let waits =
+            found.queue.iter().map(|queued| (queued.build, BuildWait::ContentFull)).collect();
         return Ok(QueueStatus { waits, demand: Vec::new(), runners: found.runners });
     }
     let scheduler: Option<ActorFailure> = tables.get(&actor_failure_key(&Subject::Scheduler))?;
     let decided = found.schedule();
-    let assigned = decided.assign.into_iter().map(|(build, runner)| (build, BuildWait::Assignment { runner }));
-    let mut waits: BTreeMap<BuildId, BuildWait> = decided.waits.into_iter().chain(assigned).collect();
+    let assigned =
+        decided.assign.into_iter().map(|(build, runner)| (build, BuildWait::Assignment { runner }));
+    let mut waits: BTreeMap<BuildId, BuildWait> =
+        decided.waits.into_iter().chain(assigned).collect();
     for (build, wait) in &mut waits {
         let own: Option<ActorFailure> = tables.get(&actor_failure_key(&Subject::Build(*build)))?;
         if let Some(failure) = scheduler.clone().or(own) {
             *wait = BuildWait::ActorFailing { failure };
         }
     }
-    Ok(QueueStatus { waits, demand: decided.demand.into_iter().map(|(_, asked)| asked).collect(), runners: found.runners })
+    Ok(QueueStatus {
+        waits,
+        demand: decided.demand.into_iter().map(|(_, asked)| asked).collect(),
+        runners: found.runners,
+    })
 }
 
-/// Returns what `build` waits for. None while it runs and after its end. `queued` is its entry in [`QueueStatus::waits`].
+/// Returns what `build` waits for. None while it runs and after its end. `queued` is its entry in
+/// [`QueueStatus::waits`].
 pub fn wait_of(build: &Build, queued: Option<BuildWait>) -> Option<BuildWait> {
     if build.state == BuildState::Exhausted {
         return Some(BuildWait::Person);
     }
     match build.live_attempt() {
-        Some(attempt) if build.cancel_requested => Some(BuildWait::Stopping { runner: attempt.runner.clone() }),
-        Some(attempt) if !attempt.acknowledged => Some(BuildWait::Acknowledgement { runner: attempt.runner.clone() }),
+        Some(attempt) if build.cancel_requested => {
+            Some(BuildWait::Stopping { runner: attempt.runner.clone() })
+        }
+        Some(attempt) if !attempt.acknowledged => {
+            Some(BuildWait::Acknowledgement { runner: attempt.runner.clone() })
+        }
         _ => queued,
     }
 }
@@ -123,7 +151,10 @@ mod tests {
         world.ok(BuildAction::Assign { build: first, runner: name("r1") });
         let second = world.request(2);
         let busy = scheduler_input(&world.tables, &[name("r1")].into()).unwrap();
-        assert_eq!(busy.runners[0].left, busy.runners[0].runner.resources.less(idle.queue[0].resources));
+        assert_eq!(
+            busy.runners[0].left,
+            busy.runners[0].runner.resources.less(idle.queue[0].resources)
+        );
         assert_eq!(busy.usage[&busy.queue[0].pipeline].running, 1);
         assert_eq!(busy.queue.iter().map(|queued| queued.build).collect::<Vec<_>>(), [second]);
     }
@@ -150,10 +181,14 @@ mod tests {
         let waits = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits;
         assert_eq!(waits, BTreeMap::from([(second, BuildWait::Concurrency { running: 1 })]));
         let wait = |world: &World, build: BuildId| {
-            let queued = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits.remove(&build);
+            let queued =
+                queue_status(&world.tables, &[name("r1")].into()).unwrap().waits.remove(&build);
             wait_of(&world.get(key(build.0)), queued)
         };
-        assert_eq!(wait(&world, first), Some(BuildWait::Acknowledgement { runner: runner.clone() }));
+        assert_eq!(
+            wait(&world, first),
+            Some(BuildWait::Acknowledgement { runner: runner.clone() })
+        );
         world.ok(BuildAction::Acknowledge { build: first, attempt: 1, unisolated: None });
         assert_eq!(wait(&world, first), None);
         world.ok(BuildAction::Cancel { build: first, why: None });
@@ -170,21 +205,27 @@ mod tests {
         };
         for subject in [Subject::Scheduler, Subject::Build(build)] {
             world.ok(failing(&subject, Some("it panics")));
-            let wait = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits.remove(&build);
+            let wait =
+                queue_status(&world.tables, &[name("r1")].into()).unwrap().waits.remove(&build);
             let Some(BuildWait::ActorFailing { failure }) = wait else { panic!("{wait:?}") };
             assert_eq!((&failure.subject, failure.why.as_str()), (&subject, "it panics"));
             world.ok(failing(&subject, None));
         }
         world.ok(failing(&Subject::Cluster, Some("its disk is full")));
         let waits = queue_status(&world.tables, &[name("r1")].into()).unwrap().waits;
-        assert!(matches!(waits[&build], BuildWait::Assignment { .. }), "builds do not wait for other actors: {waits:?}");
+        assert!(
+            matches!(waits[&build], BuildWait::Assignment { .. }),
+            "builds do not wait for other actors: {waits:?}"
+        );
     }
 
     #[test]
     fn build_waits_and_asks_for_no_runner_only_while_the_content_store_is_full() {
         let (mut world, _) = World::with_fleet(0, FILE);
         let build = world.request(1);
-        for (level, wait, demand) in [(Level::High, BuildWait::ContentFull, 0), (Level::Low, BuildWait::NoRunner, 1)] {
+        for (level, wait, demand) in
+            [(Level::High, BuildWait::ContentFull, 0), (Level::Low, BuildWait::NoRunner, 1)]
+        {
             world.ok(ArtifactAction::RecordLevel { level });
             let status = queue_status(&world.tables, &BTreeSet::new()).unwrap();
             assert_eq!((&status.waits[&build], status.demand.len()), (&wait, demand));
@@ -197,6 +238,9 @@ mod tests {
         world.release(1, &file);
         file.build.memory.0 *= 2;
         world.release(2, &file);
-        assert_eq!(expected_resources(&world.tables, &name("shop")).unwrap(), Resources::asked_by(&file.build));
+        assert_eq!(
+            expected_resources(&world.tables, &name("shop")).unwrap(),
+            Resources::asked_by(&file.build)
+        );
     }
 }

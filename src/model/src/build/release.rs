@@ -20,7 +20,8 @@ use crate::{
     tables::Tables,
 };
 
-/// Records the artifact of a build and creates its release, with rollouts to the environments that deploy the branch automatically.
+/// Records the artifact of a build and creates its release, with rollouts to the environments that
+/// deploy the branch automatically.
 pub(super) fn create_release<T: Tables>(
     context: &mut Context<'_, T>,
     build: &mut Build,
@@ -29,8 +30,14 @@ pub(super) fn create_release<T: Tables>(
 ) -> Result<Subject, RuleError> {
     if let Some(first) = build.verification().cloned() {
         build.artifact = Some(stored.digest);
-        let end = if stored.digest == first.artifact { BuildState::Passed } else { BuildState::BuildFailed };
-        move_to(context, build, end)?.data(DataKey::Build, first.build).data(DataKey::Artifact, stored.digest);
+        let end = if stored.digest == first.artifact {
+            BuildState::Passed
+        } else {
+            BuildState::BuildFailed
+        };
+        move_to(context, build, end)?
+            .data(DataKey::Build, first.build)
+            .data(DataKey::Artifact, stored.digest);
         return save(context, build.clone());
     }
     if build.is_of_fork() {
@@ -43,7 +50,8 @@ pub(super) fn create_release<T: Tables>(
     let id = pipeline.release(pipeline.next_release);
     pipeline.next_release += 1;
     context.tables.put(&pipeline)?;
-    let has_pusher = matches!(build.cause, Cause::Push | Cause::Import) && build.by.role.is_person();
+    let has_pusher =
+        matches!(build.cause, Cause::Push | Cause::Import) && build.by.role.is_person();
     let release = Release {
         id: id.clone(),
         artifact: stored.digest,
@@ -64,7 +72,10 @@ pub(super) fn create_release<T: Tables>(
     build.release = Some(id.clone());
     move_to(context, build, BuildState::ReadyToDeploy)?;
     let event = context.event(Subject::Release(id.clone()), EventKind::ReleaseCreated);
-    event.data(DataKey::Build, build.id).data(DataKey::Artifact, stored.digest).data(DataKey::Commit, &build.commit);
+    event
+        .data(DataKey::Build, build.id)
+        .data(DataKey::Artifact, stored.digest)
+        .data(DataKey::Commit, &build.commit);
     context.created.push(Subject::Release(id));
     if build.cause.is_repetition() {
         // A commit that somebody rolled back must not return by itself in the night.
@@ -73,13 +84,20 @@ pub(super) fn create_release<T: Tables>(
     let is_current = match RefState::of(context.tables, build)? {
         RefState::Current => true,
         RefState::Elsewhere(head) => {
-            let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
-            event.data(DataKey::Reason, REF_MOVED).data(DataKey::Ref, &build.git_ref).data(DataKey::Commit, head);
+            let event = context
+                .event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
+            event
+                .data(DataKey::Reason, REF_MOVED)
+                .data(DataKey::Ref, &build.git_ref)
+                .data(DataKey::Commit, head);
             false
         }
         RefState::Deleted => {
-            let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
-            event.data(DataKey::Reason, SkipReason::RefDeleted.name()).data(DataKey::Ref, &build.git_ref);
+            let event = context
+                .event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
+            event
+                .data(DataKey::Reason, SkipReason::RefDeleted.name())
+                .data(DataKey::Ref, &build.git_ref);
             false
         }
     };

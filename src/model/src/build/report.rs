@@ -1,5 +1,5 @@
-//! All that a runner can say of an attempt, and the command that follows from it. A runner executes what anybody pushes, so none of
-//! it is taken on trust. Knows nothing of how reports travel.
+//! All that a runner can say of an attempt, and the command that follows from it. A runner executes
+//! what anybody pushes, so none of it is taken on trust. Knows nothing of how reports travel.
 
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +32,8 @@ pub enum AttemptReport {
     /// The artifact and its manifest are uploaded.
     Succeeded {
         artifact: StoredArtifact,
-        /// Text of the pipeline file. The server parses it, since the rules rely on what parsing checks.
+        /// Text of the pipeline file. The server parses it, since the rules rely on what parsing
+        /// checks.
         file: String,
         log: Option<Digest>,
     },
@@ -58,7 +59,8 @@ impl AttemptReport {
             }
             Self::Succeeded { artifact, file, log } => {
                 let file = PipelineFile::parse(&file).map_err(|found| {
-                    let why = found.into_iter().next().map(|first| first.message).unwrap_or_default();
+                    let why =
+                        found.into_iter().next().map(|first| first.message).unwrap_or_default();
                     Rejection::Invalid { what: "pipeline file".into(), why }
                 })?;
                 BuildAction::Succeed { build, attempt, artifact, file: Box::new(file), log }
@@ -66,7 +68,9 @@ impl AttemptReport {
             Self::Ended { mut end, log } => {
                 match &mut end {
                     AttemptEnd::Failed(failure) | AttemptEnd::TimedOut(failure) => {
-                        [&mut failure.reason, &mut failure.hint, &mut failure.output].into_iter().for_each(cut);
+                        [&mut failure.reason, &mut failure.hint, &mut failure.output]
+                            .into_iter()
+                            .for_each(cut);
                     }
                     AttemptEnd::Lost(LossReason::Reported(text)) => cut(text),
                     AttemptEnd::Lost(_) | AttemptEnd::Succeeded | AttemptEnd::Canceled => {}
@@ -119,11 +123,25 @@ mod tests {
     fn texts_are_cut_and_an_invalid_pipeline_file_is_rejected() {
         let (build, attempt) = (BuildId(1), 1);
         let lost = |count| AttemptEnd::Lost(LossReason::Reported("€".repeat(count)));
-        let action = AttemptReport::Ended { end: lost(100_000), log: None }.into_action((build, attempt));
-        assert_eq!(action, Ok(BuildAction::EndAttempt { build, attempt, end: lost(8192 / 3), log: None }));
-        let with = |file: &str| AttemptReport::Succeeded { artifact: artifact(1), file: file.into(), log: None };
+        let action =
+            AttemptReport::Ended { end: lost(100_000), log: None }.into_action((build, attempt));
+        assert_eq!(
+            action,
+            Ok(BuildAction::EndAttempt { build, attempt, end: lost(8192 / 3), log: None })
+        );
+        let with = |file: &str| AttemptReport::Succeeded {
+            artifact: artifact(1),
+            file: file.into(),
+            log: None,
+        };
         assert!(with(FILE).into_action((build, attempt)).is_ok());
-        assert_eq!(with("[deploy.production]\nwaves = []").into_action((build, attempt)).unwrap_err().code(), "invalid");
+        assert_eq!(
+            with("[deploy.production]\nwaves = []")
+                .into_action((build, attempt))
+                .unwrap_err()
+                .code(),
+            "invalid"
+        );
     }
 
     #[test]
@@ -133,7 +151,15 @@ mod tests {
             let caches = vec![CacheOutcome { path, ..CacheOutcome::default() }; count];
             Box::new(AttemptFacts { caches, ..AttemptFacts::default() })
         };
-        let action = AttemptReport::Facts(with(format!("\x1b{}", "é".repeat(81)), CACHES_MAX + 1)).into_action((build, attempt));
-        assert_eq!(action, Ok(BuildAction::RecordFacts { build, attempt, facts: with("é".repeat(80), CACHES_MAX) }));
+        let action = AttemptReport::Facts(with(format!("\x1b{}", "é".repeat(81)), CACHES_MAX + 1))
+            .into_action((build, attempt));
+        assert_eq!(
+            action,
+            Ok(BuildAction::RecordFacts {
+                build,
+                attempt,
+                facts: with("é".repeat(80), CACHES_MAX)
+            })
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Applies commands on runners. Labels decide whose code and secrets a runner gets, so an admin gives them: a runner claims none.
+//! Applies commands on runners. Labels decide whose code and secrets a runner gets, so an admin
+//! gives them: a runner claims none.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +41,10 @@ fn new_runner(name: RunnerName, registered_at: Timestamp) -> Runner {
 }
 
 fn existing<T: Tables>(context: &Context<'_, T>, name: &RunnerName) -> Result<Runner, RuleError> {
-    context.tables.get(&key(name.as_str()))?.ok_or_else(|| Rejection::NotFound(Subject::Runner(name.clone())).into())
+    context
+        .tables
+        .get(&key(name.as_str()))?
+        .ok_or_else(|| Rejection::NotFound(Subject::Runner(name.clone())).into())
 }
 
 fn check_given(labels: &BTreeMap<String, String>) -> Result<(), RuleError> {
@@ -55,7 +59,10 @@ pub(crate) fn granted_labels(terms: &JoinTerms) -> Result<BTreeMap<String, Strin
     let mut labels = BTreeMap::new();
     for (name, values) in &terms.labels {
         let Some(value) = values.first().filter(|value| values.len() == 1 && *value != "*") else {
-            return Err(invalid("labels", "runners get the labels of their join token, so each needs exactly one value"));
+            return Err(invalid(
+                "labels",
+                "runners get the labels of their join token, so each needs exactly one value",
+            ));
         };
         labels.insert(name.clone(), value.clone());
     }
@@ -63,8 +70,8 @@ pub(crate) fn granted_labels(terms: &JoinTerms) -> Result<BTreeMap<String, Strin
     Ok(labels)
 }
 
-/// Gives a runner that joins the labels of its join token, and nothing of a former runner of its name. `once` is the key of a runner
-/// that gets only one attempt.
+/// Gives a runner that joins the labels of its join token, and nothing of a former runner of its
+/// name. `once` is the key of a runner that gets only one attempt.
 pub(crate) fn join<T: Tables>(
     context: &mut Context<'_, T>,
     name: RunnerName,
@@ -77,7 +84,10 @@ pub(crate) fn join<T: Tables>(
         return Err(Rejection::RunnerInUse(Subject::Runner(name)).into());
     }
     let once = once.map(|key| SingleUse { key, is_used: false });
-    if once.is_some() || !labels.is_empty() || context.tables.get::<Runner>(&key(name.as_str()))?.is_some() {
+    if once.is_some()
+        || !labels.is_empty()
+        || context.tables.get::<Runner>(&key(name.as_str()))?.is_some()
+    {
         context.tables.put(&Runner { labels, once, ..new_runner(name, context.at) })?;
     }
     Ok(())
@@ -90,7 +100,8 @@ pub(crate) fn register<T: Tables>(
 ) -> Result<Subject, RuleError> {
     check_property(ARCH, &info.arch)?;
     let kept: Option<Runner> = context.tables.get(&key(name.as_str()))?;
-    // A session that was opened just before the revocation must not bring a removed runner back as an ordinary one.
+    // A session that was opened just before the revocation must not bring a removed runner back as
+    // an ordinary one.
     if kept.is_none()
         && let Some(token) = revoked_holder(&*context.tables, Role::Runner, name.as_str())?
     {
@@ -101,7 +112,9 @@ pub(crate) fn register<T: Tables>(
     let may_scale = known.once.is_none();
     let (is_pooled, is_launcher) = (info.is_pooled && may_scale, info.is_launcher && may_scale);
     let mut runner = Runner { resources: info.resources, is_pooled, is_launcher, ..known };
-    runner.labels.extend([(OS.to_owned(), "linux".to_owned()), (ARCH.to_owned(), info.arch.clone())]);
+    runner
+        .labels
+        .extend([(OS.to_owned(), "linux".to_owned()), (ARCH.to_owned(), info.arch.clone())]);
     let subject = Subject::Runner(name.clone());
     if kept.as_ref() != Some(&runner) {
         context.tables.put(&runner)?;
@@ -116,7 +129,9 @@ pub(crate) fn edit<T: Tables>(
     labels: Option<&BTreeMap<String, String>>,
     is_drained: Option<bool>,
 ) -> Result<Subject, RuleError> {
-    let settings = |runner: &Runner| [("labels", joined_labels(&runner.labels)), ("drained", runner.is_drained.to_string())];
+    let settings = |runner: &Runner| {
+        [("labels", joined_labels(&runner.labels)), ("drained", runner.is_drained.to_string())]
+    };
     let mut runner = existing(context, name)?;
     let before = settings(&runner);
     if let Some(labels) = labels {
@@ -132,7 +147,10 @@ pub(crate) fn edit<T: Tables>(
     Ok(subject)
 }
 
-pub(crate) fn remove<T: Tables>(context: &mut Context<'_, T>, name: &RunnerName) -> Result<Subject, RuleError> {
+pub(crate) fn remove<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RunnerName,
+) -> Result<Subject, RuleError> {
     let runner = existing(context, name)?;
     let subject = Subject::Runner(name.clone());
     if context.tables.get::<RunnerLoad>(&key(name.as_str()))?.is_some() {
@@ -148,9 +166,12 @@ pub(crate) fn remove<T: Tables>(context: &mut Context<'_, T>, name: &RunnerName)
     Ok(subject)
 }
 
-/// Removes and revokes a runner whose attempt has ended, if that was its only one. The command that ends an attempt names its log and
-/// its artifact, so both are stored by now.
-pub(super) fn retire_if_used<T: Tables>(context: &mut Context<'_, T>, name: &RunnerName) -> Result<(), RuleError> {
+/// Removes and revokes a runner whose attempt has ended, if that was its only one. The command that
+/// ends an attempt names its log and its artifact, so both are stored by now.
+pub(super) fn retire_if_used<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RunnerName,
+) -> Result<(), RuleError> {
     let runner: Option<Runner> = context.tables.get(&key(name.as_str()))?;
     if runner.and_then(|runner| runner.once).is_some_and(|once| once.is_used) {
         remove(context, name)?;
@@ -166,7 +187,10 @@ pub(super) fn record_assignment<T: Tables>(
 ) -> Result<(), RuleError> {
     let mut runner = existing(context, name)?;
     if runner.is_drained || !pipeline.scheduling.selects(&runner.labels) {
-        return Err(invalid("runner", "it is drained, or lacks a label that the pipeline asks for"));
+        return Err(invalid(
+            "runner",
+            "it is drained, or lacks a label that the pipeline asks for",
+        ));
     }
     if !runner.takes_builds() {
         return Err(invalid("runner", "it is a launcher, or has had its only attempt"));
@@ -176,7 +200,8 @@ pub(super) fn record_assignment<T: Tables>(
     }
     runner.recent.insert(pipeline.name.clone(), context.at);
     if runner.recent.len() > RECENT_MAX
-        && let Some(oldest) = runner.recent.iter().min_by_key(|(_, at)| **at).map(|(oldest, _)| oldest.clone())
+        && let Some(oldest) =
+            runner.recent.iter().min_by_key(|(_, at)| **at).map(|(oldest, _)| oldest.clone())
     {
         runner.recent.remove(&oldest);
     }

@@ -1,4 +1,5 @@
-//! Assigns queued builds to runners: by class, then fairly between pipelines, then by age. Says why the others wait.
+//! Assigns queued builds to runners: by class, then fairly between pipelines, then by age. Says why
+//! the others wait.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -13,11 +14,13 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Time in the queue after which a build is overdue: it leaves the background, goes before the default branch of its pipeline, and has
-/// resources kept free for it. It never goes before a hotfix.
+/// Time in the queue after which a build is overdue: it leaves the background, goes before the
+/// default branch of its pipeline, and has resources kept free for it. It never goes before a
+/// hotfix.
 const OVERDUE_AFTER: Millis = Millis::from_secs(600);
 
-/// Lost attempts after which a build waits for a runner that has not lost it. A broken runner is always free, and would get them all.
+/// Lost attempts after which a build waits for a runner that has not lost it. A broken runner is
+/// always free, and would get them all.
 const LOSSES_BEFORE_WAITING: usize = 2;
 
 /// Input of the scheduler.
@@ -42,7 +45,8 @@ pub struct RunnerCapacity {
 }
 
 impl RunnerCapacity {
-    /// The capacity of a runner whose builds leave `left`. One that takes no further builds has nothing left, and so counts as busy.
+    /// The capacity of a runner whose builds leave `left`. One that takes no further builds has
+    /// nothing left, and so counts as busy.
     pub fn new(runner: Arc<Runner>, left: Resources) -> Self {
         Self { left: if runner.takes_builds() { left } else { Resources::NONE }, runner }
     }
@@ -126,22 +130,33 @@ pub struct Schedule {
 }
 
 impl SchedulerInput {
-    /// Decides which builds are assigned now, and what the others wait for. Takes O(n log n + r m) time for r runners and n queued builds,
-    /// of which m are assigned, reserve, avoid a runner, suit none, or are the first to wait with their labels and size.
+    /// Decides which builds are assigned now, and what the others wait for. Takes O(n log n + r m)
+    /// time for r runners and n queued builds, of which m are assigned, reserve, avoid a runner,
+    /// suit none, or are the first to wait with their labels and size.
     pub fn schedule(&self) -> Schedule {
         let (mut free, mut schedule, mut ahead) = (self.runners.clone(), Schedule::default(), 0);
-        let mut queues: BTreeMap<Turn, PipelineQueue<'_>> =
-            self.queues().into_values().filter_map(|waiting| Some((waiting.turn()?, waiting))).collect();
-        // Labels and sizes for which no runner has capacity. Resources only get fewer, so none will have for a later build.
+        let mut queues: BTreeMap<Turn, PipelineQueue<'_>> = self
+            .queues()
+            .into_values()
+            .filter_map(|waiting| Some((waiting.turn()?, waiting)))
+            .collect();
+        // Labels and sizes for which no runner has capacity. Resources only get fewer, so none will
+        // have for a later build.
         let mut without_capacity = BTreeSet::new();
         while let Some((_, mut waiting)) = queues.pop_first() {
             let Some((priority, queued)) = waiting.builds.pop_front() else { continue };
             let (pipeline, running) = (waiting.pipeline, waiting.running);
             // Else smaller builds would take whatever becomes free, forever.
-            let reserves = !waiting.has_reserved && (priority == Priority::Hotfix || self.is_overdue(queued));
-            let asked = (&pipeline.scheduling.runner_labels, queued.resources.cpu_millis, queued.resources.memory);
+            let reserves =
+                !waiting.has_reserved && (priority == Priority::Hotfix || self.is_overdue(queued));
+            let asked = (
+                &pipeline.scheduling.runner_labels,
+                queued.resources.cpu_millis,
+                queued.resources.memory,
+            );
             let is_plain = !reserves && queued.avoided.is_none();
-            // Most of a long queue waits for its pipeline or for capacity: no runner is looked for then.
+            // Most of a long queue waits for its pipeline or for capacity: no runner is looked for
+            // then.
             let placed = if running >= pipeline.concurrency {
                 Err(BuildWait::Concurrency { running })
             } else if is_plain && without_capacity.contains(&asked) {
@@ -158,7 +173,12 @@ impl SchedulerInput {
                     schedule.assign.push((queued.build, runner));
                 }
                 Err(wait) => {
-                    if matches!(wait, BuildWait::Busy { .. } | BuildWait::OtherRunner { .. } | BuildWait::UntriedRunner { .. }) {
+                    if matches!(
+                        wait,
+                        BuildWait::Busy { .. }
+                            | BuildWait::OtherRunner { .. }
+                            | BuildWait::UntriedRunner { .. }
+                    ) {
                         waiting.has_reserved |= reserves;
                         ahead += 1;
                     }
@@ -171,7 +191,9 @@ impl SchedulerInput {
             if let Some(turn) = waiting.turn() {
                 queues.insert(turn, waiting);
             } else {
-                waiting.demand.truncate(pipeline.concurrency.saturating_sub(waiting.running) as usize);
+                waiting
+                    .demand
+                    .truncate(pipeline.concurrency.saturating_sub(waiting.running) as usize);
                 schedule.demand.extend(waiting.demand);
             }
         }
@@ -183,19 +205,32 @@ impl SchedulerInput {
     }
 
     fn queues(&self) -> BTreeMap<&PipelineName, PipelineQueue<'_>> {
-        let mut queues: BTreeMap<_, _> = self.usage.iter().map(|(name, usage)| (name, PipelineQueue::new(usage))).collect();
+        let mut queues: BTreeMap<_, _> =
+            self.usage.iter().map(|(name, usage)| (name, PipelineQueue::new(usage))).collect();
         for (pipeline, at) in self.runners.iter().flat_map(|capacity| &capacity.runner.recent) {
-            queues.entry(pipeline).and_modify(|waiting| waiting.served_at = waiting.served_at.max(*at));
+            queues
+                .entry(pipeline)
+                .and_modify(|waiting| waiting.served_at = waiting.served_at.max(*at));
         }
         for queued in &self.queue {
             let Some(waiting) = queues.get_mut(&queued.pipeline) else { continue };
             let highest = if queued.is_repetition { Priority::Normal } else { Priority::Hotfix };
-            let lowest = if self.is_overdue(queued) { Priority::Normal } else { Priority::Background };
-            waiting.builds.push_back((waiting.pipeline.scheduling.priority(&queued.git_ref).clamp(highest, lowest), queued));
+            let lowest =
+                if self.is_overdue(queued) { Priority::Normal } else { Priority::Background };
+            waiting.builds.push_back((
+                waiting.pipeline.scheduling.priority(&queued.git_ref).clamp(highest, lowest),
+                queued,
+            ));
         }
         for waiting in queues.values_mut() {
             waiting.builds.make_contiguous().sort_by_key(|(priority, queued)| {
-                (*priority, !self.is_overdue(queued), !queued.is_of_default_branch, queued.queued_at, queued.build)
+                (
+                    *priority,
+                    !self.is_overdue(queued),
+                    !queued.is_of_default_branch,
+                    queued.queued_at,
+                    queued.build,
+                )
             });
         }
         queues
@@ -210,13 +245,14 @@ struct Rank {
     is_not_avoided: bool,
     has_not_lost_it: bool,
     fits: bool,
-    /// When it last built the pipeline, whose mirror and caches it then has. None also unless the build fits.
+    /// When it last built the pipeline, whose mirror and caches it then has. None also unless the
+    /// build fits.
     last_built: Option<Timestamp>,
     free_cpu_millis: u32,
 }
 
-/// Takes the resources of a build from the runner of the highest [`Rank`]. A build that `reserves` takes what there is even while that is
-/// too little.
+/// Takes the resources of a build from the runner of the highest [`Rank`]. A build that `reserves`
+/// takes what there is even while that is too little.
 fn place(
     free: &mut [RunnerCapacity],
     pipeline: &Pipeline,
@@ -225,26 +261,33 @@ fn place(
     ahead: usize,
 ) -> Result<RunnerName, BuildWait> {
     let asked = queued.resources;
-    let suits = |runner: &Runner| runner.resources.holds(asked) && pipeline.scheduling.selects(&runner.labels);
+    let suits = |runner: &Runner| {
+        runner.resources.holds(asked) && pipeline.scheduling.selects(&runner.labels)
+    };
     let has_lost = |runner: &Runner| queued.lost_by.contains(&runner.name);
     let needs_untried = queued.lost_by.len() >= LOSSES_BEFORE_WAITING
         && free.iter().any(|capacity| suits(&capacity.runner) && !has_lost(&capacity.runner));
     let is_candidate = |runner: &Runner| suits(runner) && !(needs_untried && has_lost(runner));
-    let best = free.iter_mut().filter(|capacity| is_candidate(&capacity.runner)).max_by_key(|capacity| {
-        let fits = capacity.left.holds(asked);
-        Rank {
-            fits_in_a_hurry: fits && !queued.is_repetition,
-            is_not_avoided: queued.avoided.as_ref() != Some(&capacity.runner.name),
-            has_not_lost_it: !has_lost(&capacity.runner),
-            fits,
-            last_built: capacity.runner.recent.get(&pipeline.name).copied().filter(|_| fits),
-            free_cpu_millis: capacity.left.cpu_millis,
-        }
-    });
+    let best =
+        free.iter_mut().filter(|capacity| is_candidate(&capacity.runner)).max_by_key(|capacity| {
+            let fits = capacity.left.holds(asked);
+            Rank {
+                fits_in_a_hurry: fits && !queued.is_repetition,
+                is_not_avoided: queued.avoided.as_ref() != Some(&capacity.runner.name),
+                has_not_lost_it: !has_lost(&capacity.runner),
+                fits,
+                last_built: capacity.runner.recent.get(&pipeline.name).copied().filter(|_| fits),
+                free_cpu_millis: capacity.left.cpu_millis,
+            }
+        });
     let Some(best) = best else { return Err(why_none_suits(free, pipeline, asked)) };
     let fits = best.left.holds(asked);
     if fits || reserves {
-        best.left = if fits && best.runner.once.is_some() { Resources::NONE } else { best.left.less(asked) };
+        best.left = if fits && best.runner.once.is_some() {
+            Resources::NONE
+        } else {
+            best.left.less(asked)
+        };
     }
     if fits {
         return Ok(best.runner.name.clone());
@@ -252,17 +295,21 @@ fn place(
     let idle = free.iter().filter(|capacity| suits(&capacity.runner) && capacity.left.holds(asked));
     Err(match idle.max_by_key(|capacity| is_candidate(&capacity.runner)) {
         None => BuildWait::Busy { ahead },
-        Some(idle) if is_candidate(&idle.runner) => BuildWait::OtherRunner { avoided: idle.runner.name.clone() },
+        Some(idle) if is_candidate(&idle.runner) => {
+            BuildWait::OtherRunner { avoided: idle.runner.name.clone() }
+        }
         Some(_) => BuildWait::UntriedRunner { lost_by: queued.lost_by.iter().cloned().collect() },
     })
 }
 
 fn why_none_suits(runners: &[RunnerCapacity], pipeline: &Pipeline, asked: Resources) -> BuildWait {
-    let selected = runners.iter().filter(|capacity| pipeline.scheduling.selects(&capacity.runner.labels));
-    let largest = selected.map(|capacity| capacity.runner.resources).reduce(|one, other| Resources {
-        cpu_millis: one.cpu_millis.max(other.cpu_millis),
-        memory: one.memory.max(other.memory),
-    });
+    let selected =
+        runners.iter().filter(|capacity| pipeline.scheduling.selects(&capacity.runner.labels));
+    let largest =
+        selected.map(|capacity| capacity.runner.resources).reduce(|one, other| Resources {
+            cpu_millis: one.cpu_millis.max(other.cpu_millis),
+            memory: one.memory.max(other.memory),
+        });
     match largest {
         Some(largest) => BuildWait::TooLarge { asked, largest },
         None if pipeline.scheduling.runner_labels.is_empty() => BuildWait::NoRunner,
@@ -270,8 +317,8 @@ fn why_none_suits(runners: &[RunnerCapacity], pipeline: &Pipeline, asked: Resour
     }
 }
 
-/// The place of a pipeline among the others, lowest first: class of its first build, its running builds, the time since which it has waited
-/// without being served, and the build's number.
+/// The place of a pipeline among the others, lowest first: class of its first build, its running
+/// builds, the time since which it has waited without being served, and the build's number.
 type Turn = (Priority, u32, Timestamp, BuildId);
 
 /// The queued builds of one pipeline, in the order in which they are served.

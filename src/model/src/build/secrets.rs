@@ -1,4 +1,5 @@
-//! The secrets that a build asks for: those of its phases, and the logins of its checkout. Knows nothing of their scopes or values.
+//! The secrets that a build asks for: those of its phases, and the logins of its checkout. Knows
+//! nothing of their scopes or values.
 
 use std::collections::BTreeSet;
 
@@ -21,10 +22,19 @@ pub fn secrets_of_phase(file: &PipelineFile, phase: Phase) -> &[String] {
 
 /// The names of the secrets of all phases. Their values are inputs of which no digest is kept.
 pub fn secrets_of(file: &PipelineFile) -> BTreeSet<&str> {
-    Phase::ALL.into_iter().flat_map(|phase| secrets_of_phase(file, phase)).map(String::as_str).collect()
+    Phase::ALL
+        .into_iter()
+        .flat_map(|phase| secrets_of_phase(file, phase))
+        .map(String::as_str)
+        .collect()
 }
 
-/// The logins with which `build` is checked out. A fork's pull request has only that of the pipeline's own source.
+/// The logins with which `build` is checked out. A fork's pull request has only that of the
+/// pipeline's own source.
 pub fn logins_of(build: &Build, pipeline: &Pipeline) -> Vec<GitLogin> {
-    if build.is_of_fork() { Vec::from_iter(pipeline.source_login().cloned()) } else { pipeline.access.logins.clone() }
+    if build.is_of_fork() {
+        Vec::from_iter(pipeline.source_login().cloned())
+    } else {
+        pipeline.access.logins.clone()
+    }
 }

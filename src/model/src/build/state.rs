@@ -44,9 +44,11 @@ pub enum BuildState {
     Uploading,
     /// Ended: the artifact is stored and the release exists.
     ReadyToDeploy,
-    /// Ended: every phase succeeded, in a build that makes no release, such as that of a fork's pull request.
+    /// Ended: every phase succeeded, in a build that makes no release, such as that of a fork's
+    /// pull request.
     Passed,
-    /// Ended: the checkout, `[build]` or `[package]` failed, or left nothing that can be an artifact.
+    /// Ended: the checkout, `[build]` or `[package]` failed, or left nothing that can be an
+    /// artifact.
     BuildFailed,
     /// Ended: the script of `[test]` failed.
     TestFailed,
@@ -80,7 +82,13 @@ impl BuildState {
 
     /// Whether an attempt is running.
     pub fn is_running(self) -> bool {
-        matches!(self, BuildState::Building | BuildState::Testing | BuildState::Packaging | BuildState::Uploading)
+        matches!(
+            self,
+            BuildState::Building
+                | BuildState::Testing
+                | BuildState::Packaging
+                | BuildState::Uploading
+        )
     }
 
     /// Whether the build has ended: no state follows.
@@ -90,7 +98,13 @@ impl BuildState {
 
     /// Whether the failure of its last attempt ended the build.
     pub fn is_failure(self) -> bool {
-        matches!(self, BuildState::BuildFailed | BuildState::TestFailed | BuildState::TimedOut | BuildState::Exhausted)
+        matches!(
+            self,
+            BuildState::BuildFailed
+                | BuildState::TestFailed
+                | BuildState::TimedOut
+                | BuildState::Exhausted
+        )
     }
 
     /// Whether the state machine has a transition from this state to `next`.
@@ -98,7 +112,9 @@ impl BuildState {
         use BuildState::*;
         match (self, next) {
             (Queued, Building | Canceled | Superseded | Uploading) => true,
-            (Building, Testing | BuildFailed) | (Testing, Packaging | TestFailed) | (Packaging, Uploading | BuildFailed) => true,
+            (Building, Testing | BuildFailed)
+            | (Testing, Packaging | TestFailed)
+            | (Packaging, Uploading | BuildFailed) => true,
             (Uploading, ReadyToDeploy | Passed | BuildFailed) => true,
             (from, Queued | Canceled | TimedOut | Exhausted) => from.is_running(),
             _ => false,
@@ -131,8 +147,11 @@ impl fmt::Display for BuildState {
     }
 }
 
-/// A phase of an attempt, in the order in which they run. One that the pipeline file does not have is recorded as skipped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+/// A phase of an attempt, in the order in which they run. One that the pipeline file does not have
+/// is recorded as skipped.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
     /// A clean checkout of exactly the commit, and reading the pipeline file.
@@ -149,7 +168,8 @@ pub enum Phase {
 
 impl Phase {
     /// All phases, in the order in which they run.
-    pub const ALL: [Phase; 5] = [Phase::Checkout, Phase::Build, Phase::Test, Phase::Package, Phase::Upload];
+    pub const ALL: [Phase; 5] =
+        [Phase::Checkout, Phase::Build, Phase::Test, Phase::Package, Phase::Upload];
 
     /// The stable name.
     pub const fn name(self) -> &'static str {
@@ -172,7 +192,8 @@ impl Phase {
         }
     }
 
-    /// State in which the build ends when this phase fails. A script that fails is not retried automatically.
+    /// State in which the build ends when this phase fails. A script that fails is not retried
+    /// automatically.
     pub const fn failed_state(self) -> BuildState {
         match self {
             Phase::Test => BuildState::TestFailed,
@@ -225,7 +246,8 @@ pub enum LossReason {
     NotOnRunner,
     /// The runner sent no heartbeat for [`RUNNER_GRACE`].
     RunnerSilent,
-    /// The pipeline file asks for these resources, more than the build was scheduled for. It is queued again with them.
+    /// The pipeline file asks for these resources, more than the build was scheduled for. It is
+    /// queued again with them.
     NeedsMore(Resources),
     /// The runner reported a failure of its own, with this text.
     Reported(String),
@@ -243,8 +265,9 @@ impl LossReason {
         }
     }
 
-    /// The reason with this stable name. None for that of [`LossReason::Reported`], which does not have the text. That of
-    /// [`LossReason::NeedsMore`] does not have the resources, and gets the default ones.
+    /// The reason with this stable name. None for that of [`LossReason::Reported`], which does not
+    /// have the text. That of [`LossReason::NeedsMore`] does not have the resources, and gets the
+    /// default ones.
     pub fn named(name: &str) -> Option<Self> {
         [
             LossReason::NotAcknowledged,
@@ -344,9 +367,12 @@ impl Resources {
     }
 }
 
-/// Whether a ref is neither branch nor tag, such as `refs/pull/7/head`. At a forge, people who may not push can write such refs.
+/// Whether a ref is neither branch nor tag, such as `refs/pull/7/head`. At a forge, people who may
+/// not push can write such refs.
 pub fn is_fork_ref(git_ref: &str) -> bool {
-    git_ref.strip_prefix("refs/").is_some_and(|name| !name.starts_with("heads/") && !name.starts_with("tags/"))
+    git_ref
+        .strip_prefix("refs/")
+        .is_some_and(|name| !name.starts_with("heads/") && !name.starts_with("tags/"))
 }
 
 /// One commit being built.
@@ -357,7 +383,8 @@ pub struct Build {
     pub commit: CommitId,
     /// The ref that led to it, such as `refs/heads/main`.
     pub git_ref: String,
-    /// Whether the default branch waits for it, so that it goes before the other builds of its pipeline.
+    /// Whether the default branch waits for it, so that it goes before the other builds of its
+    /// pipeline.
     pub is_of_default_branch: bool,
     pub cause: Cause,
     pub state: BuildState,
@@ -365,7 +392,8 @@ pub struct Build {
     pub resources: Resources,
     /// Attempts, oldest first.
     pub attempts: Vec<Attempt>,
-    /// Whether a person canceled it while an attempt was live. The attempt ends once the runner has stopped it.
+    /// Whether a person canceled it while an attempt was live. The attempt ends once the runner has
+    /// stopped it.
     pub cancel_requested: bool,
     pub reuse: Reuse,
     /// None before it has succeeded.
@@ -387,12 +415,14 @@ impl Build {
         self.attempts.last().filter(|attempt| attempt.end.is_none())
     }
 
-    /// Whether it builds a stranger's commit: it gets no secrets, writes no cache, makes no release and stands in for no other build.
+    /// Whether it builds a stranger's commit: it gets no secrets, writes no cache, makes no release
+    /// and stands in for no other build.
     pub fn is_of_fork(&self) -> bool {
         is_fork_ref(&self.git_ref)
     }
 
-    /// The build whose artifact this one is to reproduce. It then uses no cache and no earlier artifact.
+    /// The build whose artifact this one is to reproduce. It then uses no cache and no earlier
+    /// artifact.
     pub fn verification(&self) -> Option<&Verification> {
         if let Cause::Verify(verification) = &self.cause { Some(verification) } else { None }
     }
@@ -435,7 +465,12 @@ pub struct BuildByCommit {
 impl BuildByCommit {
     /// The record that names `build` as the newest of its commit and ref.
     pub fn of(build: &Build) -> Self {
-        Self { pipeline: build.pipeline.clone(), commit: build.commit.clone(), git_ref: build.git_ref.clone(), build: build.id }
+        Self {
+            pipeline: build.pipeline.clone(),
+            commit: build.commit.clone(),
+            git_ref: build.git_ref.clone(),
+            build: build.id,
+        }
     }
 
     /// The key under which the newest build of `commit` for `git_ref` is found.
@@ -464,11 +499,13 @@ pub struct Runner {
     pub is_pooled: bool,
     /// Whether it takes no builds, and only has its scale hook start a machine for each.
     pub is_launcher: bool,
-    /// Set by its join if it gets only one attempt. Nothing that the runner says later changes this.
+    /// Set by its join if it gets only one attempt. Nothing that the runner says later changes
+    /// this.
     pub once: Option<SingleUse>,
     /// Whether it is assigned no further builds.
     pub is_drained: bool,
-    /// The pipelines that it built lately, whose mirrors and caches it has, with the time of the last assignment.
+    /// The pipelines that it built lately, whose mirrors and caches it has, with the time of the
+    /// last assignment.
     pub recent: BTreeMap<PipelineName, Timestamp>,
     pub registered_at: Timestamp,
 }
@@ -532,7 +569,10 @@ mod tests {
     fn build_state_that_is_an_end_has_no_successor_and_every_other_can_be_canceled() {
         for state in BuildState::ALL {
             if state.is_end() {
-                assert!(BuildState::ALL.iter().all(|next| !state.may_become(*next)), "{state} is an end");
+                assert!(
+                    BuildState::ALL.iter().all(|next| !state.may_become(*next)),
+                    "{state} is an end"
+                );
             } else {
                 assert!(state.may_become(BuildState::Canceled), "{state} can be canceled");
             }
@@ -551,7 +591,16 @@ mod tests {
 
     #[test]
     fn failures_are_the_ends_that_an_attempt_causes() {
-        let failures: Vec<_> = BuildState::ALL.into_iter().filter(|state| state.is_failure()).collect();
-        assert_eq!(failures, [BuildState::BuildFailed, BuildState::TestFailed, BuildState::TimedOut, BuildState::Exhausted]);
+        let failures: Vec<_> =
+            BuildState::ALL.into_iter().filter(|state| state.is_failure()).collect();
+        assert_eq!(
+            failures,
+            [
+                BuildState::BuildFailed,
+                BuildState::TestFailed,
+                BuildState::TimedOut,
+                BuildState::Exhausted
+            ]
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! The results of a build's tests: counts for its record, and the failed cases as content. They inform; the script's exit code decides.
-//! Knows nothing of the formats of reports.
+//! The results of a build's tests: counts for its record, and the failed cases as content. They
+//! inform; the script's exit code decides. Knows nothing of the formats of reports.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The steps that all commands on builds share: fencing an attempt, changing state, and writing the record.
+//! The steps that all commands on builds share: fencing an attempt, changing state, and writing the
+//! record.
 
 use crate::{
     apply::context::{Context, Draft},
@@ -13,10 +14,17 @@ use crate::{
 };
 
 /// Reads a build whose live attempt is `attempt`. To a runner, no attempt is live but its own.
-pub(super) fn live<T: Tables>(context: &Context<'_, T>, id: BuildId, attempt: u32) -> Result<Build, RuleError> {
+pub(super) fn live<T: Tables>(
+    context: &Context<'_, T>,
+    id: BuildId,
+    attempt: u32,
+) -> Result<Build, RuleError> {
     let build = context.build(id)?;
     let by = &context.principal;
-    match build.live_attempt().filter(|live| by.role != Role::Runner || by.name == live.runner.as_str()) {
+    match build
+        .live_attempt()
+        .filter(|live| by.role != Role::Runner || by.name == live.runner.as_str())
+    {
         Some(live) if live.number == attempt || !is_enforced(Check::Fence) => Ok(build),
         _ => Err(Rejection::StaleAttempt(Subject::Build(id), attempt).into()),
     }
@@ -43,10 +51,12 @@ pub(super) fn close_attempt<T: Tables>(
 }
 
 pub(super) fn illegal(build: &Build, step: RefusedStep) -> RuleError {
-    Rejection::Illegal { subject: Subject::Build(build.id), state: build.state.to_string(), step }.into()
+    Rejection::Illegal { subject: Subject::Build(build.id), state: build.state.to_string(), step }
+        .into()
 }
 
-/// Changes the state of a build, and returns the event of its new state. No other function changes it.
+/// Changes the state of a build, and returns the event of its new state. No other function changes
+/// it.
 pub(super) fn move_to<'c, T: Tables>(
     context: &'c mut Context<'_, T>,
     build: &mut Build,
@@ -58,13 +68,19 @@ pub(super) fn move_to<'c, T: Tables>(
     let (at, from) = (context.at, build.state);
     build.state = next;
     build.ended_at = next.is_end().then_some(at);
-    let event = context.event(Subject::Build(build.id), EventKind::of_build_state(next)).moved(from, next);
+    let event =
+        context.event(Subject::Build(build.id), EventKind::of_build_state(next)).moved(from, next);
     Ok(event.data(DataKey::Pipeline, &build.pipeline))
 }
 
 /// Takes the build through the states that lead to `end`, so that each transition has its event.
-pub(super) fn pass_states<T: Tables>(context: &mut Context<'_, T>, build: &mut Build, end: BuildState) -> Result<(), RuleError> {
-    let way = [BuildState::Building, BuildState::Testing, BuildState::Packaging, BuildState::Uploading];
+pub(super) fn pass_states<T: Tables>(
+    context: &mut Context<'_, T>,
+    build: &mut Build,
+    end: BuildState,
+) -> Result<(), RuleError> {
+    let way =
+        [BuildState::Building, BuildState::Testing, BuildState::Packaging, BuildState::Uploading];
     for next in way {
         if build.state.may_become(end) || build.state == BuildState::Uploading {
             return Ok(());
@@ -76,13 +92,18 @@ pub(super) fn pass_states<T: Tables>(context: &mut Context<'_, T>, build: &mut B
     Ok(())
 }
 
-pub(super) fn save<T: Tables>(context: &mut Context<'_, T>, mut build: Build) -> Result<Subject, RuleError> {
+pub(super) fn save<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut build: Build,
+) -> Result<Subject, RuleError> {
     build.revision = context.index;
     let before: Option<Build> = context.tables.get(&key(build.id.0))?;
     index::update(context.tables, before.as_ref(), Some(&build))?;
     crate::trigger::status::queue(context.tables, before.as_ref(), &build, context.at)?;
     context.tables.put(&build)?;
-    if let Some(ended) = before.as_ref().and_then(Build::live_attempt).filter(|_| build.live_attempt().is_none()) {
+    if let Some(ended) =
+        before.as_ref().and_then(Build::live_attempt).filter(|_| build.live_attempt().is_none())
+    {
         retire_if_used(context, &ended.runner)?;
     }
     Ok(Subject::Build(build.id))

@@ -1,6 +1,9 @@
 //! Applies commands on the certificates of hosts.
 
-use super::state::{CERTIFICATES_MAX, CertificateAction, CertificateSettings, HostCertificate, HostName, OrderFailure};
+use super::state::{
+    CERTIFICATES_MAX, CertificateAction, CertificateSettings, HostCertificate, HostName,
+    OrderFailure,
+};
 use crate::{
     apply::context::{Context, invalid},
     event::{DataKey, EventKind, Subject},
@@ -12,7 +15,10 @@ use crate::{
 const SETTINGS_BYTES_MAX: usize = 16 << 10;
 const WHY_BYTES_MAX: usize = 1000;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &CertificateAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &CertificateAction,
+) -> Result<Subject, RuleError> {
     let (host, revision) = match action {
         CertificateAction::Request { host, settings } => return request(context, host, settings),
         CertificateAction::Remove { host } => (host, None),
@@ -22,13 +28,22 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Certificat
     };
     let subject = Subject::Certificate(host.to_string());
     let kept: Option<HostCertificate> = context.tables.get(&key(host.as_str()))?;
-    let Some(mut certificate) = kept.filter(|kept| revision.is_none_or(|revision| revision == kept.revision)) else {
-        return if revision.is_some() { Ok(subject) } else { Err(Rejection::NotFound(subject).into()) };
+    let Some(mut certificate) =
+        kept.filter(|kept| revision.is_none_or(|revision| revision == kept.revision))
+    else {
+        return if revision.is_some() {
+            Ok(subject)
+        } else {
+            Err(Rejection::NotFound(subject).into())
+        };
     };
     match action {
-        CertificateAction::SetAccount { account, .. } => certificate.account = Some((account.clone(), context.at)),
+        CertificateAction::SetAccount { account, .. } => {
+            certificate.account = Some((account.clone(), context.at))
+        }
         CertificateAction::Issue { issued, .. } => {
-            (certificate.issued, certificate.is_requested, certificate.failure) = (Some(issued.clone()), false, None);
+            (certificate.issued, certificate.is_requested, certificate.failure) =
+                (Some(issued.clone()), false, None);
             context.event(subject.clone(), EventKind::CertificateIssued);
         }
         CertificateAction::Fail { error, .. } => {
@@ -58,14 +73,25 @@ fn request<T: Tables>(
         return Err(invalid("authority", "it must be the https URL of an ACME directory"));
     }
     if rmp_serde::to_vec(settings).is_ok_and(|bytes| bytes.len() > SETTINGS_BYTES_MAX) {
-        return Err(invalid("ca", format!("the settings of a certificate have at most {SETTINGS_BYTES_MAX} bytes")));
+        return Err(invalid(
+            "ca",
+            format!("the settings of a certificate have at most {SETTINGS_BYTES_MAX} bytes"),
+        ));
     }
     let kept: Option<HostCertificate> = context.tables.get(&key(host.as_str()))?;
-    if kept.is_none() && context.tables.scan::<HostCertificate>(&Scan::all(), CERTIFICATES_MAX)?.len() >= CERTIFICATES_MAX {
-        return Err(invalid("host", format!("the cluster has {CERTIFICATES_MAX} certificates already; remove some")));
+    if kept.is_none()
+        && context.tables.scan::<HostCertificate>(&Scan::all(), CERTIFICATES_MAX)?.len()
+            >= CERTIFICATES_MAX
+    {
+        return Err(invalid(
+            "host",
+            format!("the cluster has {CERTIFICATES_MAX} certificates already; remove some"),
+        ));
     }
-    let account =
-        kept.as_ref().filter(|kept| kept.settings.authority == settings.authority).and_then(|kept| kept.account.clone());
+    let account = kept
+        .as_ref()
+        .filter(|kept| kept.settings.authority == settings.authority)
+        .and_then(|kept| kept.account.clone());
     context.tables.put(&HostCertificate {
         host: host.clone(),
         settings: settings.clone(),
@@ -77,6 +103,8 @@ fn request<T: Tables>(
         revision: context.index,
     })?;
     let subject = Subject::Certificate(host.to_string());
-    context.event(subject.clone(), EventKind::CertificateRequested).data(DataKey::Environment, &settings.environment);
+    context
+        .event(subject.clone(), EventKind::CertificateRequested)
+        .data(DataKey::Environment, &settings.environment);
     Ok(subject)
 }

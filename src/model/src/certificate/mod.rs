@@ -1,4 +1,5 @@
-//! Certificates for the host names that gateways serve, from ACME authorities (RFC 8555). Those of machines are in `identity`.
+//! Certificates for the host names that gateways serve, from ACME authorities (RFC 8555). Those of
+//! machines are in `identity`.
 //!
 //! - `state`: records and actions, when an order is due, and who gets a key
 //! - `apply`: adding, removing, and the results of orders
@@ -10,6 +11,6 @@ mod state;
 mod tests;
 
 pub use state::{
-    Account, Authority, CERTIFICATES_MAX, CertificateAction, CertificateOffer, CertificateSettings, GATEWAYS_ASK_EVERY,
-    HostCertificate, HostName, Issued, OrderError, OrderFailure, OrderStep,
+    Account, Authority, CERTIFICATES_MAX, CertificateAction, CertificateOffer, CertificateSettings,
+    GATEWAYS_ASK_EVERY, HostCertificate, HostName, Issued, OrderError, OrderFailure, OrderStep,
 };

@@ -19,7 +19,8 @@ pub const CERTIFICATES_MAX: usize = 1000;
 /// Time between two requests of a gateway for its certificates.
 pub const GATEWAYS_ASK_EVERY: Millis = Millis::from_secs(3);
 
-/// The pause after a failed order doubles from the first to the longest. Let's Encrypt allows five failed validations an hour.
+/// The pause after a failed order doubles from the first to the longest. Let's Encrypt allows five
+/// failed validations an hour.
 const RETRY_FIRST: Millis = Millis::from_secs(150);
 const RETRY_MAX: Millis = Millis::from_secs(4 * 3600);
 
@@ -40,7 +41,10 @@ impl FromStr for HostName {
 
     fn from_str(text: &str) -> Result<Self, IdError> {
         let name = text.trim_end_matches('.').to_ascii_lowercase();
-        let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+        let is_label = |label: &str| {
+            !label.is_empty()
+                && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+        };
         let expected = "a host name such as `shop.example.com`, without scheme, port or `*`";
         if name.len() <= 253 && name.split('.').all(is_label) {
             Ok(Self(name))
@@ -64,7 +68,8 @@ impl fmt::Display for HostName {
     }
 }
 
-/// An ACME authority, and how the cluster introduces itself there. Certificates with the same one share an account.
+/// An ACME authority, and how the cluster introduces itself there. Certificates with the same one
+/// share an account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
     /// The https URL of its directory.
@@ -89,7 +94,8 @@ pub struct CertificateSettings {
 /// The cluster's account at an authority.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// The thumbprint of its public key (RFC 7638), with which gateways answer challenges. It is no secret.
+    /// The thumbprint of its public key (RFC 7638), with which gateways answer challenges. It is no
+    /// secret.
     pub thumbprint: String,
     /// Its URL and private key, sealed.
     pub sealed: Vec<u8>,
@@ -156,26 +162,38 @@ pub enum OrderStep<'c> {
 }
 
 impl HostCertificate {
-    /// The time of the next order: at once after a request, else after two thirds of the lifetime, and never soon after a failure.
+    /// The time of the next order: at once after a request, else after two thirds of the lifetime,
+    /// and never soon after a failure.
     pub fn due_at(&self) -> Timestamp {
         let renewal = self.issued.as_ref().filter(|_| !self.is_requested);
-        let renewal = renewal.map(|issued| issued.not_before.plus(Millis(issued.not_after.since(issued.not_before).0 / 3 * 2)));
-        let pause = |count: u32| RETRY_MAX.min(Millis(RETRY_FIRST.0 << count.saturating_sub(1).min(16)));
+        let renewal = renewal.map(|issued| {
+            issued.not_before.plus(Millis(issued.not_after.since(issued.not_before).0 / 3 * 2))
+        });
+        let pause =
+            |count: u32| RETRY_MAX.min(Millis(RETRY_FIRST.0 << count.saturating_sub(1).min(16)));
         let retry = self.failure.as_ref().map(|failure| failure.at.plus(pause(failure.count)));
         // Every gateway must know the account before the authority asks one of them.
-        let known = self.account.as_ref().map(|(_, since)| since.plus(Millis(2 * GATEWAYS_ASK_EVERY.0 + 1000)));
+        let known = self
+            .account
+            .as_ref()
+            .map(|(_, since)| since.plus(Millis(2 * GATEWAYS_ASK_EVERY.0 + 1000)));
         [renewal, retry, known].into_iter().flatten().max().unwrap_or(Timestamp(0))
     }
 
     /// The step that is due at `now`, if any.
     pub fn step(&self, now: Timestamp) -> Option<OrderStep<'_>> {
-        (self.due_at() <= now)
-            .then(|| self.account.as_ref().map_or(OrderStep::Register, |(account, _)| OrderStep::Order(account)))
+        (self.due_at() <= now).then(|| {
+            self.account
+                .as_ref()
+                .map_or(OrderStep::Register, |(account, _)| OrderStep::Order(account))
+        })
     }
 
     /// The account that one of `all` has at the same authority, and that works.
     pub fn shared_account<'c>(&self, all: &'c [Self]) -> Option<&'c Account> {
-        let fitting = all.iter().filter(|other| other.settings.authority == self.settings.authority && other.failure.is_none());
+        let fitting = all.iter().filter(|other| {
+            other.settings.authority == self.settings.authority && other.failure.is_none()
+        });
         fitting.filter_map(|other| other.account.as_ref()).map(|(account, _)| account).next()
     }
 
@@ -193,7 +211,8 @@ impl HostCertificate {
     }
 }
 
-/// A server's answer to a gateway about one certificate. The gateway's request is the set of hosts whose keys it wants.
+/// A server's answer to a gateway about one certificate. The gateway's request is the set of hosts
+/// whose keys it wants.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct CertificateOffer {
     pub host: HostName,
@@ -208,11 +227,14 @@ pub struct CertificateOffer {
 /// Actions on the certificates of hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CertificateAction {
-    /// Asks for a certificate, or for a new one at once: `certificate.requested`. Proposed by an administrator.
+    /// Asks for a certificate, or for a new one at once: `certificate.requested`. Proposed by an
+    /// administrator.
     Request { host: HostName, settings: Box<CertificateSettings> },
-    /// Forgets a certificate, which gateways then drop: `certificate.removed`. Proposed by an administrator.
+    /// Forgets a certificate, which gateways then drop: `certificate.removed`. Proposed by an
+    /// administrator.
     Remove { host: HostName },
-    /// Records the account. Proposed by the leader. This and the next two change nothing if the settings are no longer those of `revision`.
+    /// Records the account. Proposed by the leader. This and the next two change nothing if the
+    /// settings are no longer those of `revision`.
     SetAccount { host: HostName, revision: u64, account: Account },
     /// Records a new certificate: `certificate.issued`.
     Issue { host: HostName, revision: u64, issued: Issued },

@@ -12,16 +12,30 @@ use crate::{
 const HOST: &str = "shop.example.com";
 
 fn request(gateways: &[&str]) -> CertificateAction {
-    let authority = Authority { directory: "https://ca.example.com/dir".into(), ca: None, email: None, binding: None };
+    let authority = Authority {
+        directory: "https://ca.example.com/dir".into(),
+        ca: None,
+        email: None,
+        binding: None,
+    };
     let gateways = gateways.iter().map(|name| (*name).to_owned()).collect();
     CertificateAction::Request {
         host: name(HOST),
-        settings: Box::new(CertificateSettings { environment: name("production"), gateways, authority }),
+        settings: Box::new(CertificateSettings {
+            environment: name("production"),
+            gateways,
+            authority,
+        }),
     }
 }
 
 fn issued(not_before: Timestamp) -> Issued {
-    Issued { chain: "chain".into(), sealed_key: vec![1], not_before, not_after: not_before.plus(Millis::from_secs(90 * 86_400)) }
+    Issued {
+        chain: "chain".into(),
+        sealed_key: vec![1],
+        not_before,
+        not_after: not_before.plus(Millis::from_secs(90 * 86_400)),
+    }
 }
 
 #[test]
@@ -36,7 +50,11 @@ fn certificate_is_renewed_after_two_thirds_and_stays_while_orders_fail() {
         account: Account { thumbprint: "t".into(), sealed: vec![] },
     });
     let since = record(&world).account.unwrap().1;
-    assert_eq!(record(&world).step(since.plus(GATEWAYS_ASK_EVERY)), None, "gateways may not know the account yet");
+    assert_eq!(
+        record(&world).step(since.plus(GATEWAYS_ASK_EVERY)),
+        None,
+        "gateways may not know the account yet"
+    );
 
     world.ok(CertificateAction::Issue { host: name(HOST), revision, issued: issued(since) });
     assert_eq!(record(&world).due_at(), since.plus(Millis::from_secs(60 * 86_400)));
@@ -53,21 +71,33 @@ fn certificate_is_renewed_after_two_thirds_and_stays_while_orders_fail() {
         pauses.push(record(&world).due_at().since(record(&world).failure.unwrap().at).0 / 1000);
     }
     assert_eq!(pauses, [150, 300, 600, 1200, 2400, 4800, 9600, 14_400, 14_400]);
-    assert_eq!(record(&world).issued, Some(issued(since)), "neither a failure nor an order for former settings replaces it");
+    assert_eq!(
+        record(&world).issued,
+        Some(issued(since)),
+        "neither a failure nor an order for former settings replaces it"
+    );
 }
 
 #[test]
 fn key_is_only_for_the_named_gateways_of_its_environment() {
     let mut world = World::with_fleet(0, FILE).0;
-    let grant = |role, holder, environment| Grant { environments: Some([name(environment)].into()), ..Grant::new(role, holder) };
+    let grant = |role, holder, environment| Grant {
+        environments: Some([name(environment)].into()),
+        ..Grant::new(role, holder)
+    };
     let grants = [
         grant(Role::Gateway, "edge", "production"),
         grant(Role::Gateway, "inner", "production"),
         grant(Role::Gateway, "edge", "staging"),
         grant(Role::Agent, "edge", "production"),
     ];
-    for (gateways, expected) in [(&[][..], [true, true, false, false]), (&["edge"], [true, false, false, false])] {
+    for (gateways, expected) in
+        [(&[][..], [true, true, false, false]), (&["edge"], [true, false, false, false])]
+    {
         world.ok(request(gateways));
-        assert_eq!(grants.each_ref().map(|grant| world.get::<HostCertificate>(key(HOST)).is_for(grant)), expected);
+        assert_eq!(
+            grants.each_ref().map(|grant| world.get::<HostCertificate>(key(HOST)).is_for(grant)),
+            expected
+        );
     }
 }

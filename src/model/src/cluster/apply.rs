@@ -16,7 +16,10 @@ use crate::{
 /// The longest error of an actor that state keeps.
 const ACTOR_FAILURE_BYTES_MAX: usize = 500;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &ClusterAction,
+) -> Result<Subject, RuleError> {
     match action {
         ClusterAction::BeginEpoch { epoch, server } => {
             let now = context.cluster.epoch;
@@ -25,7 +28,10 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAct
             }
             context.cluster.epoch = *epoch;
             context.cluster.leader = *server;
-            context.event(Subject::Cluster, EventKind::ClusterEpochBegun).moved(now.0, epoch.0).data(DataKey::Server, server);
+            context
+                .event(Subject::Cluster, EventKind::ClusterEpochBegun)
+                .moved(now.0, epoch.0)
+                .data(DataKey::Server, server);
             Ok(Subject::Cluster)
         }
         ClusterAction::CleanUp { subject } => crate::lifecycle::cleanup::step(context, subject),
@@ -34,7 +40,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAct
             if *generation <= before {
                 return Err(invalid("generation", format!("it must be later than {before}")));
             }
-            context.event(Subject::Cluster, EventKind::ClusterGenerationBegun).moved(before, generation);
+            context
+                .event(Subject::Cluster, EventKind::ClusterGenerationBegun)
+                .moved(before, generation);
             Ok(Subject::Cluster)
         }
         ClusterAction::BeginBackup => {
@@ -48,11 +56,16 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAct
                 missing_objects: *missing_objects,
                 seal_key_exported_at: now,
             })?;
-            context.event(Subject::Cluster, EventKind::BackupCreated).data(DataKey::Manifest, manifest);
+            context
+                .event(Subject::Cluster, EventKind::BackupCreated)
+                .data(DataKey::Manifest, manifest);
             Ok(Subject::Cluster)
         }
         ClusterAction::ExportSealKey => {
-            let status = BackupStatus { seal_key_exported_at: Some(context.at), ..BackupStatus::load(context.tables)? };
+            let status = BackupStatus {
+                seal_key_exported_at: Some(context.at),
+                ..BackupStatus::load(context.tables)?
+            };
             context.tables.put(&status)?;
             context.event(Subject::Cluster, EventKind::ClusterSealKeyExported);
             Ok(Subject::Cluster)
@@ -67,7 +80,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAct
             }
             context.cluster.clock.confirm(context.wall);
             let now = context.cluster.clock.now;
-            context.event(Subject::Cluster, EventKind::ClusterTimeConfirmed).moved(clock.now.0, now.0);
+            context
+                .event(Subject::Cluster, EventKind::ClusterTimeConfirmed)
+                .moved(clock.now.0, now.0);
             Ok(Subject::Cluster)
         }
         ClusterAction::RecordNotified { cursor } => {
@@ -94,8 +109,8 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ClusterAct
     }
 }
 
-/// Records that the events of `segment` may leave the servers' event logs. Events are not in state, so the proposer compares `chain_head`
-/// with its own event log. The chain continues from there.
+/// Records that the events of `segment` may leave the servers' event logs. Events are not in state,
+/// so the proposer compares `chain_head` with its own event log. The chain continues from there.
 fn archive_events<T: Tables>(
     context: &mut Context<'_, T>,
     up_to: EventSeq,
@@ -111,7 +126,10 @@ fn archive_events<T: Tables>(
         return Err(ArchiveRejection::SegmentKind(segment.kind).into());
     }
     if let Some(lost_up_to) = lost_up_to {
-        context.event(Subject::Cluster, EventKind::ClusterEventsLost).data(DataKey::After, first).data(DataKey::UpTo, lost_up_to);
+        context
+            .event(Subject::Cluster, EventKind::ClusterEventsLost)
+            .data(DataKey::After, first)
+            .data(DataKey::UpTo, lost_up_to);
     }
     context.cluster.events_archived_to = up_to;
     context.cluster.events_archived_head = chain_head;

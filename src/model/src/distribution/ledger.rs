@@ -1,5 +1,6 @@
-//! How far artifacts have spread, and where their bytes came from. Each server adds up the reports of its own agents in memory, and
-//! readers merge the figures of all servers. No rollout depends on them.
+//! How far artifacts have spread, and where their bytes came from. Each server adds up the reports
+//! of its own agents in memory, and readers merge the figures of all servers. No rollout depends on
+//! them.
 
 use std::{collections::BTreeMap, ops::AddAssign};
 
@@ -33,7 +34,8 @@ impl AddAssign for FetchedBytes {
     }
 }
 
-/// An agent's news about one artifact since its last report. Other machines are named by their target numbers.
+/// An agent's news about one artifact since its last report. Other machines are named by their
+/// target numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FetchReport {
     /// None for a fetch outside any plan, such as that of a target that joined later.
@@ -78,7 +80,8 @@ impl Spread {
         (&self.unreachable - &self.reached) & connected
     }
 
-    /// The state of peer ports by several rollouts, given oldest first. For each target, the newest rollout that tried its port counts.
+    /// The state of peer ports by several rollouts, given oldest first. For each target, the newest
+    /// rollout that tried its port counts.
     pub fn of_ports(rollouts: impl IntoIterator<Item = Self>) -> Self {
         let mut all = Self::default();
         for spread in rollouts {
@@ -91,7 +94,9 @@ impl Spread {
     fn add_dropped(&mut self, dropped: impl IntoIterator<Item = (u32, u32)>) {
         for (peer, by) in dropped {
             // One accusation for each target, so that a liar cannot use up the list.
-            if self.dropped.len() < DROPPED_MAX && !self.dropped.values().any(|earlier| *earlier == by) {
+            if self.dropped.len() < DROPPED_MAX
+                && !self.dropped.values().any(|earlier| *earlier == by)
+            {
                 self.dropped.entry(peer).or_insert(by);
             }
         }
@@ -135,14 +140,21 @@ impl Ledger {
 
     /// The figures of `rollout`, or without one those of the newest rollouts.
     pub fn spreads(&self, rollout: Option<RolloutId>) -> BTreeMap<RolloutId, Spread> {
-        let chosen = rollout.map_or_else(|| self.rollouts.range(..), |id| self.rollouts.range(id..=id));
+        let chosen =
+            rollout.map_or_else(|| self.rollouts.range(..), |id| self.rollouts.range(id..=id));
         chosen.rev().take(RECENT_ROLLOUTS).map(|(id, spread)| (*id, spread.clone())).collect()
     }
 
-    /// The totals. `fetching` gives each running rollout with the targets of this server that should have its artifact.
-    pub fn totals(&self, fetching: impl IntoIterator<Item = (RolloutId, RoaringBitmap)>) -> FetchTotals {
+    /// The totals. `fetching` gives each running rollout with the targets of this server that
+    /// should have its artifact.
+    pub fn totals(
+        &self,
+        fetching: impl IntoIterator<Item = (RolloutId, RoaringBitmap)>,
+    ) -> FetchTotals {
         let lacking = |(id, targets): (RolloutId, RoaringBitmap)| {
-            self.rollouts.get(&id).map_or(targets.len(), |spread| targets.difference_len(&spread.complete))
+            self.rollouts
+                .get(&id)
+                .map_or(targets.len(), |spread| targets.difference_len(&spread.complete))
         };
         FetchTotals { pending: fetching.into_iter().map(lacking).sum(), ..self.totals }
     }

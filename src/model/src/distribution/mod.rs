@@ -1,5 +1,6 @@
-//! How an artifact reaches thousands of targets: who fetches it when, from whom, and piece by piece in which order. Knows nothing of
-//! connections or disks. docs/concepts/distribution.md tells the story.
+//! How an artifact reaches thousands of targets: who fetches it when, from whom, and piece by piece
+//! in which order. Knows nothing of connections or disks. docs/concepts/distribution.md tells the
+//! story.
 //!
 //! - `plan`: what a server tells an agent, and the rule for a target's role
 //! - `neighbors`: the targets of a zone that exchange pieces
@@ -22,9 +23,13 @@ pub use self::{
     neighbors::Neighborhood,
     piece_set::PieceSet,
     plan::{
-        ArtifactRef, CACHE_UPLOAD_RATE, DistributionPlan, FetchRole, Participant, Peer, PlannedArtifact, Swarm, UPLOAD_RATE,
-        fetch_role, is_fetched_by_all, spread_time, stall_spread_ms,
+        ArtifactRef, CACHE_UPLOAD_RATE, DistributionPlan, FetchRole, Participant, Peer,
+        PlannedArtifact, Swarm, UPLOAD_RATE, fetch_role, is_fetched_by_all, spread_time,
+        stall_spread_ms,
     },
     priority::{Urgency, early_requests_max, evicted},
-    selector::{ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, Outcome, Request, Selector, Source, UPLOAD_WAIT_MS, UPLOADS_MAX},
+    selector::{
+        ANNOUNCE_EVERY_MS, CACHE_UPLOADS_MAX, Outcome, Request, Selector, Source, UPLOAD_WAIT_MS,
+        UPLOADS_MAX,
+    },
 };

@@ -15,17 +15,24 @@ impl PieceSet {
         Self { words: vec![0; total.div_ceil(WORD_BITS) as usize], total }
     }
 
-    /// Reads the result of [`to_bytes`](Self::to_bytes). Missing bytes count as zero, and bits beyond `total` are ignored.
+    /// Reads the result of [`to_bytes`](Self::to_bytes). Missing bytes count as zero, and bits
+    /// beyond `total` are ignored.
     pub fn from_bytes(total: u32, bytes: &[u8]) -> Self {
         let mut set = Self::empty(total);
-        let is_set = |piece: &u32| bytes.get(*piece as usize / 8).is_some_and(|byte| byte & (1 << (piece % 8)) != 0);
+        let is_set = |piece: &u32| {
+            bytes.get(*piece as usize / 8).is_some_and(|byte| byte & (1 << (piece % 8)) != 0)
+        };
         (0..total).filter(is_set).for_each(|piece| set.insert(piece));
         set
     }
 
     /// One bit for each piece, beginning with the lowest bit of the first byte.
     pub fn to_bytes(&self) -> Vec<u8> {
-        self.words.iter().flat_map(|word| word.to_le_bytes()).take(self.total.div_ceil(8) as usize).collect()
+        self.words
+            .iter()
+            .flat_map(|word| word.to_le_bytes())
+            .take(self.total.div_ceil(8) as usize)
+            .collect()
     }
 
     /// Number of pieces of the whole artifact.
@@ -40,7 +47,8 @@ impl PieceSet {
 
     /// Whether it has `piece`.
     pub fn contains(&self, piece: u32) -> bool {
-        piece < self.total && self.words[(piece / WORD_BITS) as usize] & (1 << (piece % WORD_BITS)) != 0
+        piece < self.total
+            && self.words[(piece / WORD_BITS) as usize] & (1 << (piece % WORD_BITS)) != 0
     }
 
     /// Adds `piece`, if the artifact has such a piece.
@@ -66,7 +74,9 @@ impl PieceSet {
     pub(super) fn without<'s>(&'s self, other: &'s Self) -> impl Iterator<Item = u32> + 's {
         self.words.iter().zip(&other.words).zip(0..).flat_map(|((own, other), word)| {
             let nonzero = |bits: u64| (bits != 0).then_some(bits);
-            let remaining = std::iter::successors(nonzero(own & !other), move |bits| nonzero(bits & (bits - 1)));
+            let remaining = std::iter::successors(nonzero(own & !other), move |bits| {
+                nonzero(bits & (bits - 1))
+            });
             remaining.map(move |bits| word * WORD_BITS + bits.trailing_zeros())
         })
     }

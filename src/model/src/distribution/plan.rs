@@ -1,5 +1,6 @@
-//! The artifacts that a target fetches for running rollouts, and the machines that it gets them from. Every server derives the same plan
-//! from replicated state. Knows nothing of what a target already has.
+//! The artifacts that a target fetches for running rollouts, and the machines that it gets them
+//! from. Every server derives the same plan from replicated state. Knows nothing of what a target
+//! already has.
 
 use std::net::SocketAddr;
 
@@ -16,7 +17,8 @@ use crate::{
     units::{ByteSize, Millis},
 };
 
-/// Bytes a second that a target sends to its neighbors, unless its settings say otherwise. That is less than half of 1 Gbit/s.
+/// Bytes a second that a target sends to its neighbors, unless its settings say otherwise. That is
+/// less than half of 1 Gbit/s.
 pub const UPLOAD_RATE: ByteSize = ByteSize(50 << 20);
 
 /// The same for a cache.
@@ -34,7 +36,8 @@ pub struct DistributionPlan {
     pub swarms: Vec<Swarm>,
 }
 
-/// A target's neighbors in one environment, and the artifacts that they exchange. This list is also their permission.
+/// A target's neighbors in one environment, and the artifacts that they exchange. This list is also
+/// their permission.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Swarm {
     pub neighbors: Vec<Peer>,
@@ -74,7 +77,8 @@ pub struct Peer {
     pub key: Digest,
 }
 
-/// When a target asks upstream, which is the cache of its region or else the servers. Every role takes pieces from neighbors too.
+/// When a target asks upstream, which is the cache of its region or else the servers. Every role
+/// takes pieces from neighbors too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FetchRole {
     /// At once, for any piece. It never waits for a neighbor.
@@ -95,8 +99,8 @@ impl FetchRole {
         }
     }
 
-    /// The role of a target that `is_cut_off` from all of its neighbors. If a wave waits for it, it asks upstream at once. An early fetch
-    /// has time to turn upstream in its turn.
+    /// The role of a target that `is_cut_off` from all of its neighbors. If a wave waits for it, it
+    /// asks upstream at once. An early fetch has time to turn upstream in its turn.
     pub fn unless_cut_off(self, is_cut_off: bool, is_early: bool) -> Self {
         if is_cut_off && !is_early { Self::Direct } else { self }
     }
@@ -113,17 +117,21 @@ pub struct Participant {
     pub environment_size: u64,
 }
 
-/// Whether all targets of the environment fetch the rollout's artifact now. They begin when the canary has started, so that it has the
-/// network to itself, and so that a release that does not start is never spread.
+/// Whether all targets of the environment fetch the rollout's artifact now. They begin when the
+/// canary has started, so that it has the network to itself, and so that a release that does not
+/// start is never spread.
 pub fn is_fetched_by_all(rollout: &RolloutHead) -> bool {
     rollout.state.is_forward()
-        && !(rollout.settings.canary && rollout.wave == 0 && matches!(rollout.gate, Gate::Before | Gate::Convergence))
+        && !(rollout.settings.canary
+            && rollout.wave == 0
+            && matches!(rollout.gate, Gate::Before | Gate::Convergence))
 }
 
 /// The role in which `target` fetches the artifact of `rollout`. None if it does not fetch it now.
 pub fn fetch_role(rollout: &RolloutHead, target: Participant) -> Option<FetchRole> {
     // A wave with most of the environment needs its peers, and is done sooner with them.
-    let goes_ahead = rollout.settings.canary || rollout.counts.changed <= FEW_TARGETS.max(target.environment_size / 2);
+    let goes_ahead = rollout.settings.canary
+        || rollout.counts.changed <= FEW_TARGETS.max(target.environment_size / 2);
     let is_first_wave = rollout.wave == 0 && goes_ahead;
     let is_urgent = rollout.purpose == Purpose::Rollback
         || target.is_assigned && is_first_wave
@@ -133,38 +141,47 @@ pub fn fetch_role(rollout: &RolloutHead, target: Participant) -> Option<FetchRol
     fetches.then(|| FetchRole::new(is_urgent, target.is_seed))
 }
 
-/// The period over which the targets of a zone give up on their neighbors or caches, when nothing arrives. The first few bring pieces in, and then
-/// the others need not. It changes only when the zone doubles, so that plans stay the same while targets come and go.
+/// The period over which the targets of a zone give up on their neighbors or caches, when nothing
+/// arrives. The first few bring pieces in, and then the others need not. It changes only when the
+/// zone doubles, so that plans stay the same while targets come and go.
 pub fn stall_spread_ms(zone_size: usize) -> u64 {
     (2000 + 20 * zone_size.next_power_of_two() as u64).min(20_000)
 }
 
-/// Estimates the time until all of `targets` have an artifact of `size`, with open peer ports and the default [`UPLOAD_RATE`].
+/// Estimates the time until all of `targets` have an artifact of `size`, with open peer ports and
+/// the default [`UPLOAD_RATE`].
 ///
-/// Each target uploads about one copy, which takes one and a half times its bound in the simulator. Each doubling of the targets adds a
-/// hop of about 100 ms.
+/// Each target uploads about one copy, which takes one and a half times its bound in the simulator.
+/// Each doubling of the targets adds a hop of about 100 ms.
 pub fn spread_time(size: ByteSize, targets: u32) -> Millis {
-    Millis(size.0.saturating_mul(1500) / UPLOAD_RATE.0 + 100 * u64::from(targets.max(1).ilog2() + 1))
+    Millis(
+        size.0.saturating_mul(1500) / UPLOAD_RATE.0 + 100 * u64::from(targets.max(1).ilog2() + 1),
+    )
 }
 
 impl DistributionPlan {
-    /// The entries for the artifact `digest`, each with its swarm. There are several only where rollouts share an artifact.
+    /// The entries for the artifact `digest`, each with its swarm. There are several only where
+    /// rollouts share an artifact.
     pub fn entries(&self, digest: Digest) -> impl Iterator<Item = (&Swarm, &PlannedArtifact)> {
         self.artifacts().filter(move |(_, planned)| planned.artifact.digest == digest)
     }
 
     /// All artifacts, each with its swarm.
     pub fn artifacts(&self) -> impl Iterator<Item = (&Swarm, &PlannedArtifact)> {
-        self.swarms.iter().flat_map(|swarm| swarm.artifacts.iter().map(move |planned| (swarm, planned)))
+        self.swarms
+            .iter()
+            .flat_map(|swarm| swarm.artifacts.iter().map(move |planned| (swarm, planned)))
     }
 
     /// Whether the holder of `key` may get pieces of `digest` from this target.
     pub fn permits(&self, key: Digest, digest: Digest) -> bool {
-        self.entries(digest).any(|(swarm, _)| swarm.neighbors.iter().any(|neighbor| neighbor.key == key))
+        self.entries(digest)
+            .any(|(swarm, _)| swarm.neighbors.iter().any(|neighbor| neighbor.key == key))
     }
 
-    /// The caches in the order in which they are asked for `digest`. It is the same for the whole region, so that one cache pulls each
-    /// artifact, and different artifacts go to different caches (rendezvous hashing).
+    /// The caches in the order in which they are asked for `digest`. It is the same for the whole
+    /// region, so that one cache pulls each artifact, and different artifacts go to different
+    /// caches (rendezvous hashing).
     pub fn caches_for(&self, digest: Digest) -> Vec<Peer> {
         let salt = digest.0.iter().take(8).fold(0, |salt, byte| salt << 8 | u64::from(*byte));
         let mut caches = self.caches.clone();
@@ -177,7 +194,12 @@ impl Peer {
     /// None for a target whose peer port is turned off.
     pub fn of(Target { index, info, .. }: &Target) -> Option<Self> {
         let peer = info.peer?;
-        Some(Self { target: *index, name: info.name.clone(), address: (info.address, peer.port?).into(), key: peer.key })
+        Some(Self {
+            target: *index,
+            name: info.name.clone(),
+            address: (info.address, peer.port?).into(),
+            key: peer.key,
+        })
     }
 }
 
@@ -194,7 +216,9 @@ impl From<&Layer> for ArtifactRef {
 }
 
 impl From<&DesiredRelease> for ArtifactRef {
-    fn from(&DesiredRelease { artifact, manifest, artifact_size, unpacked_size, .. }: &DesiredRelease) -> Self {
+    fn from(
+        &DesiredRelease { artifact, manifest, artifact_size, unpacked_size, .. }: &DesiredRelease,
+    ) -> Self {
         Self { digest: artifact, manifest, size: artifact_size, unpacked_size }
     }
 }

@@ -1,14 +1,17 @@
-//! Which fetch gives way to which, and which artifact a full cache gives up. Knows nothing of clocks, connections or disks.
+//! Which fetch gives way to which, and which artifact a full cache gives up. Knows nothing of
+//! clocks, connections or disks.
 
 use std::time::Duration;
 
 /// Early requests that are served at once while nothing else is.
 const EARLY_MAX: usize = 32;
 
-/// Early requests that are served at once beside urgent ones. It is not zero, so that a busy cluster still fetches early.
+/// Early requests that are served at once beside urgent ones. It is not zero, so that a busy
+/// cluster still fetches early.
 const EARLY_BESIDE_URGENT_MAX: usize = 2;
 
-/// An artifact that was used this recently is not removed for another, so that two rollouts do not pull the same bytes in turns.
+/// An artifact that was used this recently is not removed for another, so that two rollouts do not
+/// pull the same bytes in turns.
 const IN_USE_FOR: Duration = Duration::from_secs(30);
 
 /// How much a target needs one of the artifacts that it fetches.
@@ -33,12 +36,14 @@ impl Urgency {
     }
 }
 
-/// The most early requests that a server or a cache serves at once, while it serves so many urgent ones.
+/// The most early requests that a server or a cache serves at once, while it serves so many urgent
+/// ones.
 pub fn early_requests_max(urgent: usize) -> usize {
     if urgent > 0 { EARLY_BESIDE_URGENT_MAX } else { EARLY_MAX }
 }
 
-/// The artifact that a full cache removes, given the time since each was last used. None if all are in use.
+/// The artifact that a full cache removes, given the time since each was last used. None if all are
+/// in use.
 pub fn evicted<T>(idle_times: impl IntoIterator<Item = (T, Duration)>) -> Option<T> {
     let (artifact, idle) = idle_times.into_iter().max_by_key(|(_, idle)| *idle)?;
     (idle >= IN_USE_FOR).then_some(artifact)
@@ -51,7 +56,10 @@ mod tests {
     #[test]
     fn early_fetch_yields_only_while_another_artifact_is_needed() {
         let of = |needed: &str| Urgency::of('a', needed.chars());
-        assert_eq!(["", "b", "ab", "ba"].map(of), [Urgency::Early, Urgency::Yielding, Urgency::Needed, Urgency::Needed]);
+        assert_eq!(
+            ["", "b", "ab", "ba"].map(of),
+            [Urgency::Early, Urgency::Yielding, Urgency::Needed, Urgency::Needed]
+        );
     }
 
     #[test]

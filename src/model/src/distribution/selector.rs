@@ -1,7 +1,8 @@
-//! Decides which piece a target asks for next, and from whom. The agent and the simulator both drive it. Knows nothing of connections.
+//! Decides which piece a target asks for next, and from whom. The agent and the simulator both
+//! drive it. Knows nothing of connections.
 //!
-//! Pieces are taken rarest first, by what the target's own neighbors have (Cohen, "Incentives build robustness in BitTorrent", 2003).
-//! Times are milliseconds of a monotonic clock.
+//! Pieces are taken rarest first, by what the target's own neighbors have (Cohen, "Incentives build
+//! robustness in BitTorrent", 2003). Times are milliseconds of a monotonic clock.
 
 use super::{neighbors::scramble, piece_set::PieceSet, plan::FetchRole};
 
@@ -17,7 +18,8 @@ pub const ANNOUNCE_EVERY_MS: u64 = 20;
 /// Time for which a request waits for one of those uploads to end, before it is answered as busy.
 pub const UPLOAD_WAIT_MS: u64 = 1000;
 
-/// Requests to neighbors that are open at once, without those that are overdue. Each neighbor gets at most one.
+/// Requests to neighbors that are open at once, without those that are overdue. Each neighbor gets
+/// at most one.
 const NEIGHBOR_REQUESTS_MAX: usize = 12;
 
 /// Requests to the cache or the servers that are open at once.
@@ -32,16 +34,19 @@ const FIRST_TYPICAL_MS: u64 = 1000;
 /// Time that a seed gives its neighbors to announce their pieces, before it takes any for missing.
 const FIRST_ANNOUNCEMENTS_MS: u64 = 100;
 
-/// The least time without a piece after which a target stops relying on its neighbors. It relies on its caches for twice as long.
+/// The least time without a piece after which a target stops relying on its neighbors. It relies on
+/// its caches for twice as long.
 const STALL_MS: u64 = 5000;
 
-/// Each piece puts those moments off by at most this much, so that a source cannot keep a target waiting with a trickle.
+/// Each piece puts those moments off by at most this much, so that a source cannot keep a target
+/// waiting with a trickle.
 const CREDIT_MS: u64 = 2000;
 
 /// The least time for which a target stays with its caches after they have failed.
 const CACHE_RETRY_MS: u64 = 1000;
 
-/// The first pause after a source has failed, and after it was busy. Pauses double while upstream delivers nothing.
+/// The first pause after a source has failed, and after it was busy. Pauses double while upstream
+/// delivers nothing.
 const FAILED_PAUSE_MS: u64 = 200;
 const BUSY_PAUSE_MS: u64 = 1000;
 
@@ -110,8 +115,9 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// Begins at the time 0 with the pieces that the target `has`. `is_early` says that no wave waits for the artifact yet.
-    /// `stall_spread_ms` comes from [`Swarm`](super::Swarm), and `seed` should differ between targets.
+    /// Begins at the time 0 with the pieces that the target `has`. `is_early` says that no wave
+    /// waits for the artifact yet. `stall_spread_ms` comes from [`Swarm`](super::Swarm), and `seed`
+    /// should differ between targets.
     pub fn new(has: PieceSet, is_early: bool, stall_spread_ms: u64, seed: u64) -> Self {
         let stagger_ms = scramble(!seed) % (stall_spread_ms + 1);
         Self {
@@ -130,8 +136,9 @@ impl Selector {
         }
     }
 
-    /// Whether requests upstream go to the servers, although the region has a cache. That is so once the caches have failed, or have been
-    /// too slow for a wave that waits, and no neighbor has made up for it. The targets of a zone get there one after the other.
+    /// Whether requests upstream go to the servers, although the region has a cache. That is so
+    /// once the caches have failed, or have been too slow for a wave that waits, and no neighbor
+    /// has made up for it. The targets of a zone get there one after the other.
     pub fn has_left_caches(&self, now: u64) -> bool {
         now >= self.leaves_caches_at
     }
@@ -143,28 +150,45 @@ impl Selector {
 
     /// Records which pieces a neighbor has now. For a neighbor that is gone, pass the empty set.
     pub fn announced(&mut self, target: u32, has: &PieceSet) {
-        let place = self.neighbors.iter().position(|neighbor| neighbor.target == target).unwrap_or_else(|| {
-            let has = PieceSet::empty(self.has.total());
-            self.neighbors.push(Neighbor { target, has, is_asked: false, backoff: Backoff::default() });
-            self.neighbors.len() - 1
-        });
+        let place =
+            self.neighbors.iter().position(|neighbor| neighbor.target == target).unwrap_or_else(
+                || {
+                    let has = PieceSet::empty(self.has.total());
+                    self.neighbors.push(Neighbor {
+                        target,
+                        has,
+                        is_asked: false,
+                        backoff: Backoff::default(),
+                    });
+                    self.neighbors.len() - 1
+                },
+            );
         let (known, copies) = (&mut self.neighbors[place].has, &mut self.copies);
-        has.without(known).for_each(|piece| copies[piece as usize] = copies[piece as usize].wrapping_add(1));
-        known.without(has).for_each(|piece| copies[piece as usize] = copies[piece as usize].wrapping_sub(1));
+        has.without(known)
+            .for_each(|piece| copies[piece as usize] = copies[piece as usize].wrapping_add(1));
+        known
+            .without(has)
+            .for_each(|piece| copies[piece as usize] = copies[piece as usize].wrapping_sub(1));
         known.clone_from(has);
     }
 
-    /// The next request to make, which counts as open from now on. Call it until it returns `None`, after every event and
-    /// about ten times a second.
+    /// The next request to make, which counts as open from now on. Call it until it returns `None`,
+    /// after every event and about ten times a second.
     pub fn next(&mut self, role: FetchRole, now: u64) -> Option<Request> {
         self.random = scramble(self.random);
         let request = match if now >= self.stalls_at { FetchRole::Direct } else { role } {
-            FetchRole::Direct => self.ask_upstream(true, now).or_else(|| self.ask_neighbor(NEIGHBOR_REQUESTS_MAX, now)),
-            FetchRole::Seed if now >= FIRST_ANNOUNCEMENTS_MS => self.ask_upstream(false, now).or_else(|| {
-                // The whole zone waits for what the seed fetches from upstream, so that gets most of its link.
-                let is_importing = self.open.iter().any(|(request, _)| request.source == Source::Upstream);
-                self.ask_neighbor(if is_importing { 1 } else { NEIGHBOR_REQUESTS_MAX }, now)
-            }),
+            FetchRole::Direct => self
+                .ask_upstream(true, now)
+                .or_else(|| self.ask_neighbor(NEIGHBOR_REQUESTS_MAX, now)),
+            FetchRole::Seed if now >= FIRST_ANNOUNCEMENTS_MS => {
+                self.ask_upstream(false, now).or_else(|| {
+                    // The whole zone waits for what the seed fetches from upstream, so that gets
+                    // most of its link.
+                    let is_importing =
+                        self.open.iter().any(|(request, _)| request.source == Source::Upstream);
+                    self.ask_neighbor(if is_importing { 1 } else { NEIGHBOR_REQUESTS_MAX }, now)
+                })
+            }
             FetchRole::Seed | FetchRole::Member => self.ask_neighbor(NEIGHBOR_REQUESTS_MAX, now),
         }?;
         self.set_asked(request.source, true);
@@ -172,25 +196,32 @@ impl Selector {
         Some(request)
     }
 
-    /// Records the end of a request. Returns the other requests for the same piece that are now useless; the caller cancels them.
+    /// Records the end of a request. Returns the other requests for the same piece that are now
+    /// useless; the caller cancels them.
     pub fn ended(&mut self, request: Request, outcome: Outcome, now: u64) -> Vec<Request> {
-        let Some(place) = self.open.iter().position(|(open, _)| *open == request) else { return Vec::new() };
+        let Some(place) = self.open.iter().position(|(open, _)| *open == request) else {
+            return Vec::new();
+        };
         let (_, since) = self.open.swap_remove(place);
         self.set_asked(request.source, false);
         self.pause(request.source, outcome, now);
         if outcome == Outcome::Failed && request.source == Source::Upstream {
-            self.leaves_caches_at = self.leaves_caches_at.min(now + CACHE_RETRY_MS + self.stagger_ms);
+            self.leaves_caches_at =
+                self.leaves_caches_at.min(now + CACHE_RETRY_MS + self.stagger_ms);
         }
         if outcome != Outcome::Received {
             return Vec::new();
         }
         self.has.insert(request.piece);
-        let put_off = |at: u64, most: u64| at.max((at.max(now).saturating_add(CREDIT_MS)).min(now + most + self.stagger_ms));
+        let put_off = |at: u64, most: u64| {
+            at.max((at.max(now).saturating_add(CREDIT_MS)).min(now + most + self.stagger_ms))
+        };
         if request.source != Source::Upstream {
             self.stalls_at = put_off(self.stalls_at, STALL_MS);
         }
         if !self.has_left_caches(now) {
-            self.leaves_caches_at = if self.is_early { u64::MAX } else { put_off(self.leaves_caches_at, 2 * STALL_MS) };
+            self.leaves_caches_at =
+                if self.is_early { u64::MAX } else { put_off(self.leaves_caches_at, 2 * STALL_MS) };
         }
         self.typical_ms = (3 * self.typical_ms + (now - since).max(1)).div_ceil(4);
         let useless = self.open.extract_if(.., |(other, _)| other.piece == request.piece);
@@ -200,7 +231,10 @@ impl Selector {
     }
 
     fn pause(&mut self, source: Source, outcome: Outcome, now: u64) {
-        let (jitter, longest) = (scramble(self.random ^ now) % 1024, if self.is_early { PAUSE_MAX_MS.1 } else { PAUSE_MAX_MS.0 });
+        let (jitter, longest) = (
+            scramble(self.random ^ now) % 1024,
+            if self.is_early { PAUSE_MAX_MS.1 } else { PAUSE_MAX_MS.0 },
+        );
         let Some(backoff) = self.backoff(source) else { return };
         // A neighbor is busy only for moments.
         let (first, doubles) = match outcome {
@@ -209,45 +243,62 @@ impl Selector {
             Outcome::Failed => (FAILED_PAUSE_MS, true),
         };
         let pause = (first << backoff.failures.min(16)).min(longest);
-        *backoff =
-            Backoff { failures: if doubles { backoff.failures + 1 } else { 0 }, until: now + pause / 2 + pause * jitter / 1024 };
+        *backoff = Backoff {
+            failures: if doubles { backoff.failures + 1 } else { 0 },
+            until: now + pause / 2 + pause * jitter / 1024,
+        };
     }
 
     fn ask_neighbor(&self, open_max: usize, now: u64) -> Option<Request> {
-        let timely =
-            self.open.iter().filter(|(request, since)| request.source != Source::Upstream && !self.is_overdue(*since, now));
+        let timely = self.open.iter().filter(|(request, since)| {
+            request.source != Source::Upstream && !self.is_overdue(*since, now)
+        });
         if timely.count() >= open_max {
             return None;
         }
-        let idle = || self.neighbors.iter().filter(|neighbor| !neighbor.is_asked && neighbor.backoff.until <= now);
+        let idle = || {
+            self.neighbors
+                .iter()
+                .filter(|neighbor| !neighbor.is_asked && neighbor.backoff.until <= now)
+        };
         let mut offered = PieceSet::empty(self.has.total());
         idle().for_each(|neighbor| offered.extend(&neighbor.has));
         let fresh = self.rarest(offered.without(&self.stored_or_asked(|_, _| true)));
-        let piece =
-            fresh.or_else(|| self.rarest(offered.without(&self.stored_or_asked(|_, since| !self.is_overdue(since, now)))))?;
+        let piece = fresh.or_else(|| {
+            self.rarest(
+                offered.without(&self.stored_or_asked(|_, since| !self.is_overdue(since, now))),
+            )
+        })?;
         let holders = idle().filter(|neighbor| neighbor.has.contains(piece));
-        let neighbor = holders.min_by_key(|neighbor| scramble(self.random ^ u64::from(neighbor.target)))?;
+        let neighbor =
+            holders.min_by_key(|neighbor| scramble(self.random ^ u64::from(neighbor.target)))?;
         Some(Request { piece, source: Source::Neighbor(neighbor.target) })
     }
 
-    /// With `is_direct` any piece may be asked for. Otherwise only one that no neighbor has, or that a neighbor is slow to send.
+    /// With `is_direct` any piece may be asked for. Otherwise only one that no neighbor has, or
+    /// that a neighbor is slow to send.
     fn ask_upstream(&self, is_direct: bool, now: u64) -> Option<Request> {
-        let open = self.open.iter().filter(|(request, _)| request.source == Source::Upstream).count();
+        let open =
+            self.open.iter().filter(|(request, _)| request.source == Source::Upstream).count();
         let open_max = if self.upstream.failures == 0 { UPSTREAM_REQUESTS_MAX } else { 1 };
         if open >= open_max || now < self.upstream.until {
             return None;
         }
         let asked = self.stored_or_asked(|_, _| true);
-        let fresh =
-            (0..self.has.total()).filter(|piece| !asked.contains(*piece) && (is_direct || self.copies[*piece as usize] == 0));
+        let fresh = (0..self.has.total()).filter(|piece| {
+            !asked.contains(*piece) && (is_direct || self.copies[*piece as usize] == 0)
+        });
         let piece = self.rarest(fresh).or_else(|| {
-            let awaited = |source, since| source == Source::Upstream || !is_direct && !self.is_overdue(since, now);
+            let awaited = |source, since| {
+                source == Source::Upstream || !is_direct && !self.is_overdue(since, now)
+            };
             self.rarest(asked.without(&self.stored_or_asked(awaited)))
         })?;
         Some(Request { piece, source: Source::Upstream })
     }
 
-    /// The pieces that have arrived, and those of the open requests that `counts` by their source and time.
+    /// The pieces that have arrived, and those of the open requests that `counts` by their source
+    /// and time.
     fn stored_or_asked(&self, counts: impl Fn(Source, u64) -> bool) -> PieceSet {
         let mut pieces = self.has.clone();
         let open = self.open.iter().filter(|(request, since)| counts(request.source, *since));
@@ -256,7 +307,9 @@ impl Selector {
     }
 
     fn rarest(&self, pieces: impl Iterator<Item = u32>) -> Option<u32> {
-        pieces.min_by_key(|piece| (self.copies[*piece as usize], scramble(self.random ^ u64::from(*piece))))
+        pieces.min_by_key(|piece| {
+            (self.copies[*piece as usize], scramble(self.random ^ u64::from(*piece)))
+        })
     }
 
     fn is_overdue(&self, since: u64, now: u64) -> bool {

@@ -41,7 +41,11 @@ fn neighbors_are_mutual_at_most_twenty_and_connect_the_zone() {
         let zone = zone(0..size);
         let (mut reached, mut frontier, mut hops) = (BTreeSet::from([0]), vec![0], 0);
         while reached.len() < size as usize {
-            frontier = frontier.iter().flat_map(|member| zone.neighbors(*member)).filter(|next| reached.insert(*next)).collect();
+            frontier = frontier
+                .iter()
+                .flat_map(|member| zone.neighbors(*member))
+                .filter(|next| reached.insert(*next))
+                .collect();
             hops += 1;
             assert!(hops <= 4, "a zone of {size} is not crossed in four hops");
         }
@@ -68,22 +72,44 @@ fn others_fetch_once_the_canary_has_started_and_only_the_canary_asks_upstream() 
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let mut rollout = world.rollout(id).head;
     (rollout.settings.canary, rollout.counts.changed) = (true, 500);
-    let later = Participant { is_assigned: false, is_seed: false, has_neighbors: true, environment_size: 50_000 };
+    let later = Participant {
+        is_assigned: false,
+        is_seed: false,
+        has_neighbors: true,
+        environment_size: 50_000,
+    };
     let assigned = Participant { is_assigned: true, ..later };
-    assert_eq!([assigned, later].map(|target| fetch_role(&rollout, target)), [Some(FetchRole::Direct), None]);
+    assert_eq!(
+        [assigned, later].map(|target| fetch_role(&rollout, target)),
+        [Some(FetchRole::Direct), None]
+    );
 
     rollout.gate = Gate::Bake;
     assert_eq!(fetch_role(&rollout, later), Some(FetchRole::Member));
     assert_eq!(fetch_role(&rollout, Participant { is_seed: true, ..later }), Some(FetchRole::Seed));
-    assert_eq!(fetch_role(&rollout, Participant { environment_size: 3, ..later }), Some(FetchRole::Direct));
-    assert_eq!(fetch_role(&rollout, Participant { has_neighbors: false, ..later }), Some(FetchRole::Direct));
+    assert_eq!(
+        fetch_role(&rollout, Participant { environment_size: 3, ..later }),
+        Some(FetchRole::Direct)
+    );
+    assert_eq!(
+        fetch_role(&rollout, Participant { has_neighbors: false, ..later }),
+        Some(FetchRole::Direct)
+    );
 
     (rollout.wave, rollout.gate) = (1, Gate::Convergence);
     assert_eq!(fetch_role(&rollout, assigned), Some(FetchRole::Member));
     (rollout.wave, rollout.settings.canary) = (0, false);
-    assert_eq!(fetch_role(&rollout, assigned), Some(FetchRole::Direct), "the first batch of a rolling deploy");
+    assert_eq!(
+        fetch_role(&rollout, assigned),
+        Some(FetchRole::Direct),
+        "the first batch of a rolling deploy"
+    );
     rollout.counts.changed = 50_000;
-    assert_eq!(fetch_role(&rollout, assigned), Some(FetchRole::Member), "a whole fleet at once is no canary");
+    assert_eq!(
+        fetch_role(&rollout, assigned),
+        Some(FetchRole::Member),
+        "a whole fleet at once is no canary"
+    );
     rollout.purpose = Purpose::Rollback;
     assert_eq!(fetch_role(&rollout, later), Some(FetchRole::Direct));
     rollout.state = RolloutState::RollingBack;
@@ -104,7 +130,9 @@ fn rarest_piece_is_asked_for_first_and_each_neighbor_once() {
 fn seed_asks_upstream_only_for_pieces_that_no_neighbor_has() {
     let mut selector = Selector::new(pieces(4, []), false, 10_000, 1);
     selector.announced(1, &pieces(4, [0, 1, 2]));
-    let upstream = requests(&mut selector, FetchRole::Seed, 100).into_iter().filter(|request| request.source == Source::Upstream);
+    let upstream = requests(&mut selector, FetchRole::Seed, 100)
+        .into_iter()
+        .filter(|request| request.source == Source::Upstream);
     assert_eq!(upstream.map(|request| request.piece).collect::<Vec<_>>(), [3]);
 }
 
@@ -134,8 +162,13 @@ fn slow_piece_is_asked_for_elsewhere_and_the_first_request_is_canceled() {
 
 #[test]
 fn members_turn_upstream_one_after_the_other_and_return_to_their_neighbors() {
-    let mut zone: Vec<Selector> = (0..1000).map(|seed| Selector::new(pieces(9, []), false, 10_000, seed)).collect();
-    let asking = |now| zone.iter().filter(|member| (*member).clone().next(FetchRole::Member, now).is_some()).count();
+    let mut zone: Vec<Selector> =
+        (0..1000).map(|seed| Selector::new(pieces(9, []), false, 10_000, seed)).collect();
+    let asking = |now| {
+        zone.iter()
+            .filter(|member| (*member).clone().next(FetchRole::Member, now).is_some())
+            .count()
+    };
     assert_eq!((asking(4999), asking(15_000)), (0, 1000));
     assert!((50..150).contains(&asking(6000)), "{}", asking(6000));
 
@@ -144,7 +177,11 @@ fn members_turn_upstream_one_after_the_other_and_return_to_their_neighbors() {
     for request in requests(member, FetchRole::Member, 15_000) {
         member.ended(request, Outcome::Received, 15_100);
     }
-    assert!(requests(member, FetchRole::Member, 15_100).iter().all(|request| request.source != Source::Upstream));
+    assert!(
+        requests(member, FetchRole::Member, 15_100)
+            .iter()
+            .all(|request| request.source != Source::Upstream)
+    );
 }
 
 /// The time at which `has_given_up` holds, if each request ends as `outcome` after `takes_ms`.
@@ -171,7 +208,9 @@ fn gives_up_at(
 #[test]
 fn neighbor_cannot_keep_a_target_waiting_with_a_trickle() {
     let asks_upstream = |selector: &Selector, now| {
-        requests(&mut selector.clone(), FetchRole::Member, now).iter().any(|request| request.source == Source::Upstream)
+        requests(&mut selector.clone(), FetchRole::Member, now)
+            .iter()
+            .any(|request| request.source == Source::Upstream)
     };
     let with_piece_every = |takes_ms| {
         let mut selector = Selector::new(pieces(500, []), false, 0, 1);
@@ -187,10 +226,20 @@ fn targets_leave_a_failing_or_slow_cache_one_after_the_other_and_early_ones_stay
         let mut selector = Selector::new(pieces(500, []), is_early, 10_000, seed);
         gives_up_at(&mut selector, FetchRole::Direct, answer, Selector::has_left_caches)
     };
-    let failed: Vec<u64> = (0..100).map(|seed| leaves_at(true, (Outcome::Failed, 100), seed)).collect();
-    assert!(failed.iter().all(|at| (1000..12_000).contains(at)) && failed.iter().filter(|at| **at < 3000).count() < 35);
-    assert!(leaves_at(false, (Outcome::Busy, 100), 1) < 21_000 && leaves_at(false, (Outcome::Received, 9000), 1) < 40_000);
-    assert_eq!([leaves_at(true, (Outcome::Busy, 100), 1), leaves_at(false, (Outcome::Received, 2000), 1)], [u64::MAX; 2]);
+    let failed: Vec<u64> =
+        (0..100).map(|seed| leaves_at(true, (Outcome::Failed, 100), seed)).collect();
+    assert!(
+        failed.iter().all(|at| (1000..12_000).contains(at))
+            && failed.iter().filter(|at| **at < 3000).count() < 35
+    );
+    assert!(
+        leaves_at(false, (Outcome::Busy, 100), 1) < 21_000
+            && leaves_at(false, (Outcome::Received, 9000), 1) < 40_000
+    );
+    assert_eq!(
+        [leaves_at(true, (Outcome::Busy, 100), 1), leaves_at(false, (Outcome::Received, 2000), 1)],
+        [u64::MAX; 2]
+    );
 }
 
 #[test]
@@ -209,7 +258,10 @@ fn early_fetch_asks_a_busy_upstream_ever_more_rarely() {
 fn false_accusations_of_one_target_do_not_hide_a_true_one() {
     let mut ledger = Ledger::default();
     for (by, dropped) in [(7, Vec::from_iter(100..164)), (1, vec![7])] {
-        ledger.record(by, FetchReport { rollout: Some(RolloutId(1)), dropped, ..FetchReport::default() });
+        ledger.record(
+            by,
+            FetchReport { rollout: Some(RolloutId(1)), dropped, ..FetchReport::default() },
+        );
     }
     assert_eq!(ledger.spreads(None)[&RolloutId(1)].dropped, [(100, 7), (7, 1)].into());
 }
@@ -219,8 +271,19 @@ fn port_is_blocked_until_anybody_reaches_it_in_the_same_or_a_later_rollout() {
     let (mut ledger, connected) = (Ledger::default(), RoaringBitmap::from_iter(0..4));
     let mut report = |rollout, reached: &[u32], unreachable: &[u32]| {
         let (reached, unreachable) = (reached.to_vec(), unreachable.to_vec());
-        ledger.record(0, FetchReport { rollout: Some(RolloutId(rollout)), reached, unreachable, ..FetchReport::default() });
-        Spread::of_ports(ledger.spreads(None).into_values()).blocked(&connected).into_iter().collect::<Vec<_>>()
+        ledger.record(
+            0,
+            FetchReport {
+                rollout: Some(RolloutId(rollout)),
+                reached,
+                unreachable,
+                ..FetchReport::default()
+            },
+        );
+        Spread::of_ports(ledger.spreads(None).into_values())
+            .blocked(&connected)
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     assert_eq!(report(1, &[3], &[1, 2, 9]), [1, 2]);
     assert_eq!(report(1, &[2], &[]), [1]);

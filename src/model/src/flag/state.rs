@@ -26,7 +26,8 @@ const BUCKETS: u32 = BasisPoints::ALL.0;
 pub struct Flag {
     /// The variants, each with its share of the users. The shares add up to 100%.
     pub shares: BTreeMap<String, BasisPoints>,
-    /// The owners of the buckets, in order: each a variant with a number of buckets. A change moves as few buckets as it can.
+    /// The owners of the buckets, in order: each a variant with a number of buckets. A change moves
+    /// as few buckets as it can.
     pub buckets: Vec<(String, u32)>,
     /// Users who get a variant whatever their bucket.
     pub users: BTreeMap<String, String>,
@@ -46,9 +47,11 @@ impl Flag {
         self.shares.keys().eq([OFF, ON])
     }
 
-    /// The variant of `user` for the flag `name`. None where the answer depends on a user and none is given.
+    /// The variant of `user` for the flag `name`. None where the answer depends on a user and none
+    /// is given.
     ///
-    /// The bucket is the first eight bytes of the SHA-256 of the name, a zero byte and the user, modulo 10,000.
+    /// The bucket is the first eight bytes of the SHA-256 of the name, a zero byte and the user,
+    /// modulo 10,000.
     pub fn evaluate(&self, name: &FlagName, user: Option<&str>) -> Option<Evaluation<'_>> {
         if let Some(variant) = user.and_then(|user| self.users.get(user)) {
             return Some(Evaluation { variant, reason: "TARGETING_MATCH" });
@@ -57,7 +60,8 @@ impl Flag {
             return Some(Evaluation { variant, reason: "STATIC" });
         }
         let hash = Digest::of(format!("{name}\0{}", user?).as_bytes());
-        let bucket = (u64::from_be_bytes(std::array::from_fn(|byte| hash.0[byte])) % u64::from(BUCKETS)) as u32;
+        let bucket = (u64::from_be_bytes(std::array::from_fn(|byte| hash.0[byte]))
+            % u64::from(BUCKETS)) as u32;
         let mut end = 0;
         let (variant, _) = self.buckets.iter().find(|(_, count)| {
             end += count;
@@ -66,24 +70,40 @@ impl Flag {
         Some(Evaluation { variant, reason: "SPLIT" })
     }
 
-    /// Gives the variants new shares, which add up to 100%. Only users of a variant that shrinks move, and only to one that grows.
+    /// Gives the variants new shares, which add up to 100%. Only users of a variant that shrinks
+    /// move, and only to one that grows.
     pub(super) fn set_shares(&mut self, shares: &BTreeMap<String, BasisPoints>) {
-        let mut owners: Vec<Option<&String>> =
-            self.buckets.iter().flat_map(|(variant, count)| std::iter::repeat_n(Some(variant), *count as usize)).collect();
+        let mut owners: Vec<Option<&String>> = self
+            .buckets
+            .iter()
+            .flat_map(|(variant, count)| std::iter::repeat_n(Some(variant), *count as usize))
+            .collect();
         owners.resize(BUCKETS as usize, None);
-        let mut missing: BTreeMap<&String, u32> = shares.iter().map(|(variant, share)| (variant, share.0)).collect();
-        // `off` keeps its last buckets and the others their first, so that `on` always has the same users at the same share.
+        let mut missing: BTreeMap<&String, u32> =
+            shares.iter().map(|(variant, share)| (variant, share.0)).collect();
+        // `off` keeps its last buckets and the others their first, so that `on` always has the same
+        // users at the same share.
         let (off, others): (Vec<usize>, Vec<usize>) =
             (0..owners.len()).partition(|bucket| owners[*bucket].is_some_and(|owner| owner == OFF));
         for bucket in off.into_iter().rev().chain(others) {
-            match owners[bucket].and_then(|owner| missing.get_mut(owner)).filter(|count| **count > 0) {
+            match owners[bucket]
+                .and_then(|owner| missing.get_mut(owner))
+                .filter(|count| **count > 0)
+            {
                 Some(count) => *count -= 1,
                 None => owners[bucket] = None,
             }
         }
-        let mut growing = missing.into_iter().rev().flat_map(|(variant, count)| std::iter::repeat_n(variant, count as usize));
-        let owners: Vec<&String> = owners.into_iter().filter_map(|owner| owner.or_else(|| growing.next())).collect();
-        self.buckets = owners.chunk_by(|one, next| one == next).map(|run| (run[0].clone(), run.len() as u32)).collect();
+        let mut growing = missing
+            .into_iter()
+            .rev()
+            .flat_map(|(variant, count)| std::iter::repeat_n(variant, count as usize));
+        let owners: Vec<&String> =
+            owners.into_iter().filter_map(|owner| owner.or_else(|| growing.next())).collect();
+        self.buckets = owners
+            .chunk_by(|one, next| one == next)
+            .map(|run| (run[0].clone(), run.len() as u32))
+            .collect();
         self.users.retain(|_, variant| shares.contains_key(variant));
         self.shares.clone_from(shares);
     }
@@ -95,9 +115,14 @@ impl fmt::Display for Flag {
         match self.buckets.as_slice() {
             [(only, _)] => f.write_str(only)?,
             _ if self.is_boolean() => write!(f, "on for {}", self.shares[ON])?,
-            _ => {
-                f.write_str(&self.shares.iter().map(|(name, share)| format!("{name} {share}")).collect::<Vec<_>>().join(", "))?
-            }
+            _ => f.write_str(
+                &self
+                    .shares
+                    .iter()
+                    .map(|(name, share)| format!("{name} {share}"))
+                    .collect::<Vec<_>>()
+                    .join(", "),
+            )?,
         }
         match self.users.len() {
             0 => Ok(()),
@@ -117,7 +142,8 @@ pub struct FlagValues {
     pub revision: u64,
 }
 
-/// The flags of one deployment with their past. It is emptied and never deleted, so that an agent that was away learns of every removal.
+/// The flags of one deployment with their past. It is emptied and never deleted, so that an agent
+/// that was away learns of every removal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlagSet {
     pub values: FlagValues,
@@ -130,13 +156,18 @@ pub struct FlagSet {
 impl FlagSet {
     /// The set of a deployment that has no flags.
     pub fn empty(environment: &EnvironmentName, pipeline: &PipelineName) -> Self {
-        let values =
-            FlagValues { environment: environment.clone(), pipeline: pipeline.clone(), flags: BTreeMap::new(), revision: 0 };
+        let values = FlagValues {
+            environment: environment.clone(),
+            pipeline: pipeline.clone(),
+            flags: BTreeMap::new(),
+            revision: 0,
+        };
         Self { values, changed: BTreeMap::new(), undo: Vec::new() }
     }
 }
 
-/// A change of one flag: `flag.changed`. Proposed by people. In a protected environment only operators may.
+/// A change of one flag: `flag.changed`. Proposed by people. In a protected environment only
+/// operators may.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FlagAction {
     pub environment: EnvironmentName,

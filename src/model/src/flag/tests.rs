@@ -11,12 +11,22 @@ use crate::{
 };
 
 fn change(edit: FlagEdit) -> FlagAction {
-    FlagAction { environment: name("production"), pipeline: name("shop"), name: name("checkout"), edit, why: None }
+    FlagAction {
+        environment: name("production"),
+        pipeline: name("shop"),
+        name: name("checkout"),
+        edit,
+        why: None,
+    }
 }
 
 fn shares(percents: &[(&str, u32)], users: &[(&str, &str)]) -> FlagAction {
-    let shares = percents.iter().map(|(variant, percent)| ((*variant).to_owned(), BasisPoints(percent * 100))).collect();
-    let users = users.iter().map(|(user, variant)| ((*user).to_owned(), (*variant).to_owned())).collect();
+    let shares = percents
+        .iter()
+        .map(|(variant, percent)| ((*variant).to_owned(), BasisPoints(percent * 100)))
+        .collect();
+    let users =
+        users.iter().map(|(user, variant)| ((*user).to_owned(), (*variant).to_owned())).collect();
     change(FlagEdit::Set { shares, users, unlisted: BTreeSet::new() })
 }
 
@@ -27,9 +37,11 @@ fn flag(world: &World, environment: &str, pipeline: &str) -> Option<Flag> {
 /// Sets the shares, and returns which of 5,000 users get each variant.
 fn users(world: &mut World, percents: &[(&str, u32)]) -> BTreeMap<String, BTreeSet<u32>> {
     world.ok(shares(percents, &[]));
-    let (flag, mut users) = (flag(world, "production", "shop").unwrap(), BTreeMap::<_, BTreeSet<_>>::new());
+    let (flag, mut users) =
+        (flag(world, "production", "shop").unwrap(), BTreeMap::<_, BTreeSet<_>>::new());
     for user in 0..5000 {
-        let variant = flag.evaluate(&name("checkout"), Some(&format!("user-{user}"))).unwrap().variant;
+        let variant =
+            flag.evaluate(&name("checkout"), Some(&format!("user-{user}"))).unwrap().variant;
         users.entry(variant.to_owned()).or_default().insert(user);
     }
     users
@@ -38,13 +50,23 @@ fn users(world: &mut World, percents: &[(&str, u32)]) -> BTreeMap<String, BTreeS
 #[test]
 fn rising_share_only_adds_users_and_falls_back_to_the_same_ones() {
     let (mut world, _) = World::with_fleet(0, "");
-    let [few, half, again] = [10, 50, 10].map(|on| users(&mut world, &[("on", on), ("off", 100 - on)]).remove("on").unwrap());
-    assert!((440..560).contains(&few.len()) && (2400..2600).contains(&half.len()), "{} and {}", few.len(), half.len());
+    let [few, half, again] = [10, 50, 10]
+        .map(|on| users(&mut world, &[("on", on), ("off", 100 - on)]).remove("on").unwrap());
+    assert!(
+        (440..560).contains(&few.len()) && (2400..2600).contains(&half.len()),
+        "{} and {}",
+        few.len(),
+        half.len()
+    );
     assert!(few.is_subset(&half) && few == again);
 
     let before = users(&mut world, &[("a", 10), ("b", 10), ("c", 80)]);
     let after = users(&mut world, &[("a", 20), ("b", 30), ("c", 50)]);
-    assert!(before["a"].is_subset(&after["a"]) && before["b"].is_subset(&after["b"]) && after["c"].is_subset(&before["c"]));
+    assert!(
+        before["a"].is_subset(&after["a"])
+            && before["b"].is_subset(&after["b"])
+            && after["c"].is_subset(&before["c"])
+    );
 }
 
 #[test]
@@ -53,7 +75,8 @@ fn listed_user_wins_and_a_split_needs_a_user() {
     world.ok(shares(&[], &[("ada", "on")]));
     let variants = |world: &World| {
         let flag = flag(world, "production", "shop").unwrap();
-        [Some("ada"), None].map(|user| flag.evaluate(&name("checkout"), user).map(|found| found.variant == "on"))
+        [Some("ada"), None]
+            .map(|user| flag.evaluate(&name("checkout"), user).map(|found| found.variant == "on"))
     };
     assert_eq!(variants(&world), [Some(true), Some(false)]);
     world.ok(shares(&[("on", 1), ("off", 99)], &[]));
@@ -66,7 +89,11 @@ fn listed_user_wins_and_a_split_needs_a_user() {
 fn each_change_can_be_undone() {
     let (mut world, _) = World::with_fleet(0, "");
     let mut past = vec![None];
-    for action in [shares(&[("on", 10), ("off", 90)], &[]), shares(&[("a", 50), ("b", 50)], &[]), change(FlagEdit::Remove)] {
+    for action in [
+        shares(&[("on", 10), ("off", 90)], &[]),
+        shares(&[("a", 50), ("b", 50)], &[]),
+        change(FlagEdit::Remove),
+    ] {
         world.ok(action);
         past.push(flag(&world, "production", "shop"));
     }
@@ -83,7 +110,7 @@ fn flags_follow_a_rename_and_leave_an_empty_set_behind() {
     world.ok(shares(&[("on", 100), ("off", 0)], &[]));
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
     world.ok(EnvironmentAction::Rename { name: name("production"), to: name("live") });
-    let found =
-        [("production", "shop"), ("production", "store"), ("live", "store")].map(|(at, of)| flag(&world, at, of).is_some());
+    let found = [("production", "shop"), ("production", "store"), ("live", "store")]
+        .map(|(at, of)| flag(&world, at, of).is_some());
     assert_eq!(found, [false, false, true]);
 }

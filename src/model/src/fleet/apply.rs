@@ -1,4 +1,5 @@
-//! Applies commands on the fleet: targets that leave or are cordoned, the presence of their agents, and their reports.
+//! Applies commands on the fleet: targets that leave or are cordoned, the presence of their agents,
+//! and their reports.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use crate::{
     command::FleetAction,
     event::{DataKey, EventKind, Subject, TEXT_BYTES_MAX, cut},
     fleet::{
-        Environment, Presence, RegisteredGateway, Target, TargetByAddress, TargetByName, TargetState,
+        Environment, Presence, RegisteredGateway, Target, TargetByAddress, TargetByName,
+        TargetState,
         attributes::{delete_target, put_target},
         chunk::{change_set, chunk_of},
         connected_of, existing_of,
@@ -22,7 +24,9 @@ use crate::{
         observation::{Observation, TargetReports, observation_key},
         observed::ObservedBatch,
         port_leases, target_state,
-        target_steps::{by_address, change_lost, forget_reports, lease_ports, set_member, stop_retaining, touch},
+        target_steps::{
+            by_address, change_lost, forget_reports, lease_ports, set_member, stop_retaining, touch,
+        },
     },
     ids::{PipelineName, TargetName},
     lifecycle::ReleaseNumbers,
@@ -34,7 +38,10 @@ use crate::{
 /// The most reports of one command.
 const REPORTS_MAX: usize = 10_000;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &FleetAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &FleetAction,
+) -> Result<Subject, RuleError> {
     match action {
         FleetAction::Join { info } => join(context, info),
         FleetAction::Cordon { name, why } => cordon(context, name, Some(why.clone())),
@@ -43,7 +50,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &FleetActio
         FleetAction::Rename { name, to } => rename(context, name, to),
         FleetAction::Remove { name } => remove(context, name),
         FleetAction::DeclareLost { targets } => declare_lost(context, targets),
-        FleetAction::RecordPresence { server, connected, disconnected } => presence(context, *server, connected, disconnected),
+        FleetAction::RecordPresence { server, connected, disconnected } => {
+            presence(context, *server, connected, disconnected)
+        }
         FleetAction::RecordReports { targets } => report(context, targets),
         FleetAction::RegisterGateway { id, name, serves } => {
             let (id, name, serves) = (id.clone(), name.clone(), serves.clone());
@@ -51,17 +60,21 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &FleetActio
             Ok(Subject::Cluster)
         }
         FleetAction::ForgetGateways { gateways } => {
-            gateways.iter().try_for_each(|id| context.tables.delete::<RegisteredGateway>(&key(id.0.as_str())))?;
+            gateways.iter().try_for_each(|id| {
+                context.tables.delete::<RegisteredGateway>(&key(id.0.as_str()))
+            })?;
             Ok(Subject::Cluster)
         }
         FleetAction::RegisterRunner { name, info } => runner_apply::register(context, name, info),
-        FleetAction::EditRunner { name, labels, is_drained } => runner_apply::edit(context, name, labels.as_ref(), *is_drained),
+        FleetAction::EditRunner { name, labels, is_drained } => {
+            runner_apply::edit(context, name, labels.as_ref(), *is_drained)
+        }
         FleetAction::RemoveRunner { name } => runner_apply::remove(context, name),
     }
 }
 
-/// Records the agents that connected to a server and disconnected from it. Targets that connected are no longer lost. Displaced targets are
-/// left out until they have joined again.
+/// Records the agents that connected to a server and disconnected from it. Targets that connected
+/// are no longer lost. Displaced targets are left out until they have joined again.
 fn presence<T: Tables>(
     context: &mut Context<'_, T>,
     server: u64,
@@ -80,7 +93,10 @@ fn presence<T: Tables>(
 }
 
 /// Those of `targets` that are displaced. They are lost, too, so that few records are read.
-fn displaced_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
+fn displaced_of<T: ReadTables>(
+    tables: &T,
+    targets: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
     let mut displaced = RoaringBitmap::new();
     for index in lost_of(tables, targets)? {
         if tables.get::<Target>(&key(index))?.is_some_and(|target| target.is_displaced) {
@@ -90,7 +106,10 @@ fn displaced_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<Ro
     Ok(displaced)
 }
 
-fn declare_lost<T: Tables>(context: &mut Context<'_, T>, targets: &RoaringBitmap) -> Result<Subject, RuleError> {
+fn declare_lost<T: Tables>(
+    context: &mut Context<'_, T>,
+    targets: &RoaringBitmap,
+) -> Result<Subject, RuleError> {
     let mut gone = targets.clone();
     if is_enforced(Check::ConnectedIsNotLost) {
         gone -= connected_of(context.tables, targets)?;
@@ -100,22 +119,30 @@ fn declare_lost<T: Tables>(context: &mut Context<'_, T>, targets: &RoaringBitmap
     Ok(Subject::Cluster)
 }
 
-/// Removes a target with its ports, its reports and its membership. Its number is never used again. Rejected while its agent is connected,
-/// since that would join again at once as a new target.
-fn remove<T: Tables>(context: &mut Context<'_, T>, name: &TargetName) -> Result<Subject, RuleError> {
+/// Removes a target with its ports, its reports and its membership. Its number is never used again.
+/// Rejected while its agent is connected, since that would join again at once as a new target.
+fn remove<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &TargetName,
+) -> Result<Subject, RuleError> {
     let target = context.target(name)?;
     let subject = Subject::Target(name.clone());
     context.check_revision(&subject, target.revision)?;
     match target_state(context.tables, target.index)? {
         TargetState::Connected => return Err(Rejection::AgentConnected(subject).into()),
-        TargetState::Disconnected if target.cordoned.is_none() => return Err(Rejection::NotCordoned(subject).into()),
+        TargetState::Disconnected if target.cordoned.is_none() => {
+            return Err(Rejection::NotCordoned(subject).into());
+        }
         TargetState::Disconnected | TargetState::Lost => {}
     }
     leave_environments(context, &target)?;
     forget_reports(context, target.index)?;
     let (none, only) = (RoaringBitmap::new(), RoaringBitmap::from([target.index]));
     port_leases::free_except(context.tables, target.index, &BTreeSet::new())?;
-    for presence in context.tables.scan::<Presence>(&Scan::prefix(key(chunk_of(target.index))), SCAN_RECORDS_MAX)? {
+    for presence in context
+        .tables
+        .scan::<Presence>(&Scan::prefix(key(chunk_of(target.index))), SCAN_RECORDS_MAX)?
+    {
         change_set::<Presence, _>(context.tables, &presence.server, &none, &only)?;
     }
     change_lost(context, &none, &only)?;
@@ -127,8 +154,13 @@ fn remove<T: Tables>(context: &mut Context<'_, T>, name: &TargetName) -> Result<
     Ok(subject)
 }
 
-/// Rejected while the agent is connected, since it has the old name in its configuration and its token.
-fn rename<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, to: &TargetName) -> Result<Subject, RuleError> {
+/// Rejected while the agent is connected, since it has the old name in its configuration and its
+/// token.
+fn rename<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &TargetName,
+    to: &TargetName,
+) -> Result<Subject, RuleError> {
     let mut target = context.target(name)?;
     let (former, subject) = (Subject::Target(name.clone()), Subject::Target(to.clone()));
     context.check_revision(&former, target.revision)?;
@@ -146,20 +178,34 @@ fn rename<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, to: &Targe
     Ok(subject)
 }
 
-fn drain<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, why: Option<&String>) -> Result<Subject, RuleError> {
+fn drain<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &TargetName,
+    why: Option<&String>,
+) -> Result<Subject, RuleError> {
     let target = context.target(name)?;
     let subject = Subject::Target(name.clone());
     context.check_revision(&subject, target.revision)?;
     if !target.is_drained {
         leave_environments(context, &target)?;
-        let cordoned = Some(why.or(target.cordoned.as_ref()).map(|why| cut(why, TEXT_BYTES_MAX)).unwrap_or_default());
-        put_target(context.tables, &Target { cordoned, is_drained: true, revision: context.index, ..target })?;
+        let cordoned = Some(
+            why.or(target.cordoned.as_ref())
+                .map(|why| cut(why, TEXT_BYTES_MAX))
+                .unwrap_or_default(),
+        );
+        put_target(
+            context.tables,
+            &Target { cordoned, is_drained: true, revision: context.index, ..target },
+        )?;
         context.event(subject.clone(), EventKind::TargetDrained).why_given(why);
     }
     Ok(subject)
 }
 
-fn leave_environments<T: Tables>(context: &mut Context<'_, T>, target: &Target) -> Result<(), RuleError> {
+fn leave_environments<T: Tables>(
+    context: &mut Context<'_, T>,
+    target: &Target,
+) -> Result<(), RuleError> {
     for mut environment in context.tables.scan::<Environment>(&Scan::all(), SCAN_RECORDS_MAX)? {
         if set_member(context, &mut environment, target.index, false)? {
             stop_retaining(context, &environment.name, target.index)?;
@@ -168,7 +214,11 @@ fn leave_environments<T: Tables>(context: &mut Context<'_, T>, target: &Target) 
     Ok(())
 }
 
-fn cordon<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, why: Option<String>) -> Result<Subject, RuleError> {
+fn cordon<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &TargetName,
+    why: Option<String>,
+) -> Result<Subject, RuleError> {
     let mut target = context.target(name)?;
     let subject = Subject::Target(name.clone());
     context.check_revision(&subject, target.revision)?;
@@ -198,9 +248,17 @@ fn cordon<T: Tables>(context: &mut Context<'_, T>, name: &TargetName, why: Optio
     Ok(subject)
 }
 
-/// Lets a target that was uncordoned follow the stable releases again, with their ports. Where that stops what it serves, it waits for its turn.
-fn follow_again<T: Tables>(context: &mut Context<'_, T>, environment: &Environment, target: &Target) -> Result<(), RuleError> {
-    for mut deployment in context.tables.scan::<Deployment>(&Scan::prefix(key(environment.name.as_str())), SCAN_RECORDS_MAX)? {
+/// Lets a target that was uncordoned follow the stable releases again, with their ports. Where that
+/// stops what it serves, it waits for its turn.
+fn follow_again<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &Environment,
+    target: &Target,
+) -> Result<(), RuleError> {
+    for mut deployment in context
+        .tables
+        .scan::<Deployment>(&Scan::prefix(key(environment.name.as_str())), SCAN_RECORDS_MAX)?
+    {
         if rollout_apply::follow_again(context, &mut deployment, target.index)? {
             context.put_deployment(&mut deployment)?;
         }
@@ -208,38 +266,60 @@ fn follow_again<T: Tables>(context: &mut Context<'_, T>, environment: &Environme
     lease_ports(context, std::slice::from_ref(&environment.name), target)
 }
 
-/// The removed or renamed pipelines that `targets` still report on. Nothing would delete those reports.
-fn removed_pipelines<T: ReadTables>(tables: &T, targets: &[TargetReports]) -> Result<BTreeSet<PipelineName>, TablesError> {
-    let reported: BTreeSet<_> = targets.iter().flat_map(|target| &target.reports).map(|report| &report.pipeline).collect();
+/// The removed or renamed pipelines that `targets` still report on. Nothing would delete those
+/// reports.
+fn removed_pipelines<T: ReadTables>(
+    tables: &T,
+    targets: &[TargetReports],
+) -> Result<BTreeSet<PipelineName>, TablesError> {
+    let reported: BTreeSet<_> =
+        targets.iter().flat_map(|target| &target.reports).map(|report| &report.pipeline).collect();
     let mut removed = BTreeSet::new();
     for pipeline in reported {
-        removed.extend(tables.get::<ReleaseNumbers>(&key(pipeline.as_str()))?.map(|numbers| numbers.pipeline));
+        removed.extend(
+            tables.get::<ReleaseNumbers>(&key(pipeline.as_str()))?.map(|numbers| numbers.pipeline),
+        );
     }
     Ok(removed)
 }
 
-/// Stores the reports that are newer than the known ones, and counts them in the rollouts at work. Skips targets that were removed or
-/// displaced meanwhile.
-fn report<T: Tables>(context: &mut Context<'_, T>, targets: &[TargetReports]) -> Result<Subject, RuleError> {
+/// Stores the reports that are newer than the known ones, and counts them in the rollouts at work.
+/// Skips targets that were removed or displaced meanwhile.
+fn report<T: Tables>(
+    context: &mut Context<'_, T>,
+    targets: &[TargetReports],
+) -> Result<Subject, RuleError> {
     if targets.iter().map(|target| target.reports.len()).sum::<usize>() > REPORTS_MAX {
         return Err(invalid("reports", format!("one batch holds at most {REPORTS_MAX}")));
     }
-    if let Some(unknown) = targets.iter().find(|target| target.target >= context.cluster.next_target) {
+    if let Some(unknown) =
+        targets.iter().find(|target| target.target >= context.cluster.next_target)
+    {
         return Err(invalid("reports", format!("there is no target {}", unknown.target)));
     }
     let reporting: RoaringBitmap = targets.iter().map(|target| target.target).collect();
-    let known = existing_of(context.tables, &reporting)? - displaced_of(context.tables, &reporting)?;
+    let known =
+        existing_of(context.tables, &reporting)? - displaced_of(context.tables, &reporting)?;
     let removed = removed_pipelines(context.tables, targets)?;
     let mut progress = rollout_apply::Progress::default();
     let (mut observed, mut events) = (ObservedBatch::default(), InstanceEvents::default());
-    for TargetReports { target, origin, reports } in targets.iter().filter(|target| known.contains(target.target)) {
+    for TargetReports { target, origin, reports } in
+        targets.iter().filter(|target| known.contains(target.target))
+    {
         for report in reports.iter().filter(|report| !removed.contains(&report.pipeline)) {
-            let known: Option<Observation> = context.tables.get(&observation_key(&report.pipeline, *target))?;
-            if known.as_ref().is_some_and(|known| !origin.is_newer_than(&known.origin)) && is_enforced(Check::ReportOrder) {
+            let known: Option<Observation> =
+                context.tables.get(&observation_key(&report.pipeline, *target))?;
+            if known.as_ref().is_some_and(|known| !origin.is_newer_than(&known.origin))
+                && is_enforced(Check::ReportOrder)
+            {
                 continue;
             }
-            let observation =
-                Observation { target: *target, report: report.clone().bounded(), origin: origin.clone(), at: context.at };
+            let observation = Observation {
+                target: *target,
+                report: report.clone().bounded(),
+                origin: origin.clone(),
+                at: context.at,
+            };
             context.tables.put(&observation)?;
             observed.observe(context.tables, &observation)?;
             progress.observe(context, &observation)?;

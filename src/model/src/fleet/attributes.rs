@@ -1,5 +1,5 @@
-//! Attributes of targets that rollouts depend on, in chunks: a step of a rollout reads one record for each 1,024 targets instead of the
-//! targets' own records. Knows nothing of rollouts.
+//! Attributes of targets that rollouts depend on, in chunks: a step of a rollout reads one record
+//! for each 1,024 targets instead of the targets' own records. Knows nothing of rollouts.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,12 @@ pub struct TargetAttributes {
 
 impl TargetAttributes {
     fn new(chunk: u32) -> Self {
-        Self { chunk, cordoned: TargetChunk::default(), port_ranges: ChunkValues::default(), zones: ChunkValues::default() }
+        Self {
+            chunk,
+            cordoned: TargetChunk::default(),
+            port_ranges: ChunkValues::default(),
+            zones: ChunkValues::default(),
+        }
     }
 }
 
@@ -54,7 +59,9 @@ pub(crate) fn put_target<T: Tables>(tables: &mut T, target: &Target) -> Result<(
         let Target { index, info, cordoned, .. } = target;
         attributes.cordoned.set(*index, cordoned.is_some());
         attributes.port_ranges.set(only, Some(info.ports));
-        attributes.zones.set(only, Some(Zone { region: info.region.clone(), name: info.zone.clone() }));
+        attributes
+            .zones
+            .set(only, Some(Zone { region: info.region.clone(), name: info.zone.clone() }));
     })
 }
 
@@ -93,7 +100,10 @@ fn change_attributes<T: Tables>(
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn cordoned_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
+pub fn cordoned_of<T: ReadTables>(
+    tables: &T,
+    targets: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
     select(tables, targets, |attributes| attributes.cordoned)
 }
 
@@ -101,12 +111,18 @@ pub fn cordoned_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn existing_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
+pub fn existing_of<T: ReadTables>(
+    tables: &T,
+    targets: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
     select(tables, targets, |attributes| attributes.zones.targets())
 }
 
 /// Groups `targets` by zone.
-pub(crate) fn by_zone<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<BTreeMap<Zone, RoaringBitmap>, TablesError> {
+pub(crate) fn by_zone<T: ReadTables>(
+    tables: &T,
+    targets: &RoaringBitmap,
+) -> Result<BTreeMap<Zone, RoaringBitmap>, TablesError> {
     let mut zones: BTreeMap<Zone, RoaringBitmap> = BTreeMap::new();
     for chunk in chunk_numbers(targets) {
         let Some(attributes) = tables.get::<TargetAttributes>(&key(chunk))? else { continue };

@@ -1,5 +1,5 @@
-//! Sets of targets in chunks of a fixed size, so that a change writes only the chunks that it touches, however large the fleet is. Knows
-//! nothing of what the sets mean.
+//! Sets of targets in chunks of a fixed size, so that a change writes only the chunks that it
+//! touches, however large the fleet is. Knows nothing of what the sets mean.
 
 use std::{
     collections::BTreeMap,
@@ -35,7 +35,8 @@ pub fn targets_of(number: u32) -> RoaringBitmap {
     targets
 }
 
-/// One chunk of a set, as a bitmap of 128 bytes: the lowest bit of the first byte is for the lowest target number.
+/// One chunk of a set, as a bitmap of 128 bytes: the lowest bit of the first byte is for the lowest
+/// target number.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct TargetChunk([u8; BYTES]);
 
@@ -84,7 +85,8 @@ impl TargetChunk {
         was_member
     }
 
-    /// Makes `target`, which this chunk covers, a member or not. Returns whether that changed anything.
+    /// Makes `target`, which this chunk covers, a member or not. Returns whether that changed
+    /// anything.
     pub fn set(&mut self, target: u32, is_member: bool) -> bool {
         if is_member { self.insert(target) } else { self.remove(target) }
     }
@@ -107,7 +109,8 @@ impl TargetChunk {
         RoaringBitmap::from_lsb0_bytes(*range(number).start(), &self.0)
     }
 
-    /// Replaces the members of `targets` that the chunk `number` covers, and returns those that came or went.
+    /// Replaces the members of `targets` that the chunk `number` covers, and returns those that
+    /// came or went.
     pub fn replace_in(&self, number: u32, targets: &mut RoaringBitmap) -> RoaringBitmap {
         let before = Self::of(targets, number);
         if before == *self {
@@ -179,7 +182,9 @@ impl<'de> Deserialize<'de> for TargetChunk {
             fn visit_seq<A: de::SeqAccess<'de>>(self, mut seq: A) -> Result<TargetChunk, A::Error> {
                 let mut chunk = TargetChunk::default();
                 for (place, byte) in chunk.0.iter_mut().enumerate() {
-                    *byte = seq.next_element()?.ok_or_else(|| de::Error::invalid_length(place, &self))?;
+                    *byte = seq
+                        .next_element()?
+                        .ok_or_else(|| de::Error::invalid_length(place, &self))?;
                 }
                 Ok(chunk)
             }
@@ -189,9 +194,11 @@ impl<'de> Deserialize<'de> for TargetChunk {
     }
 }
 
-/// The numbers of the chunks that have a member of `targets`, in order. Looks at one member of each.
+/// The numbers of the chunks that have a member of `targets`, in order. Looks at one member of
+/// each.
 pub fn chunk_numbers(targets: &RoaringBitmap) -> impl Iterator<Item = u32> {
-    let after = |number: &u32| targets.range(range(*number).end().checked_add(1)?..).next().map(chunk_of);
+    let after =
+        |number: &u32| targets.range(range(*number).end().checked_add(1)?..).next().map(chunk_of);
     std::iter::successors(targets.min().map(chunk_of), after)
 }
 
@@ -202,7 +209,8 @@ pub fn chunks_of(targets: &RoaringBitmap) -> BTreeMap<u32, TargetChunk> {
 
 /// A record that holds one chunk of a set. A chunk without members has no record.
 pub trait ChunkRecord: Record {
-    /// Identifies the set among those of the same kind, such as an environment's members by its name.
+    /// Identifies the set among those of the same kind, such as an environment's members by its
+    /// name.
     type Owner;
 
     fn new(owner: &Self::Owner, chunk: u32, targets: TargetChunk) -> Self;
@@ -218,7 +226,10 @@ pub trait ChunkRecord: Record {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn read_set<R: ChunkRecord, T: ReadTables>(tables: &T, prefix: Key) -> Result<RoaringBitmap, TablesError> {
+pub fn read_set<R: ChunkRecord, T: ReadTables>(
+    tables: &T,
+    prefix: Key,
+) -> Result<RoaringBitmap, TablesError> {
     let mut targets = RoaringBitmap::new();
     tables.for_each(Scan::prefix(prefix), |record: R| {
         let (number, chunk) = record.chunk();
@@ -231,7 +242,11 @@ pub fn read_set<R: ChunkRecord, T: ReadTables>(tables: &T, prefix: Key) -> Resul
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn set_contains<R: ChunkRecord, T: ReadTables>(tables: &T, owner: &R::Owner, target: u32) -> Result<bool, TablesError> {
+pub fn set_contains<R: ChunkRecord, T: ReadTables>(
+    tables: &T,
+    owner: &R::Owner,
+    target: u32,
+) -> Result<bool, TablesError> {
     let record: Option<R> = tables.get(&R::chunk_key(owner, chunk_of(target)))?;
     Ok(record.is_some_and(|record| record.chunk().1.contains(target)))
 }
@@ -243,7 +258,8 @@ pub struct SetChange {
     pub removed: u64,
 }
 
-/// Adds `added` to the set of `owner` and takes `removed` from it. Reads and writes only the chunks that have one of them.
+/// Adds `added` to the set of `owner` and takes `removed` from it. Reads and writes only the chunks
+/// that have one of them.
 ///
 /// # Errors
 /// When state cannot be read or written.
@@ -259,8 +275,10 @@ pub fn change_set<R: ChunkRecord, T: Tables>(
         let record: Option<R> = tables.get(&key)?;
         let before = record.map(|record| *record.chunk().1).unwrap_or_default();
         let mut after = before;
-        change.added += added.range(range(number)).filter(|target| after.insert(*target)).count() as u64;
-        change.removed += removed.range(range(number)).filter(|target| after.remove(*target)).count() as u64;
+        change.added +=
+            added.range(range(number)).filter(|target| after.insert(*target)).count() as u64;
+        change.removed +=
+            removed.range(range(number)).filter(|target| after.remove(*target)).count() as u64;
         put_chunk::<R, T>(tables, owner, number, before, after)?;
     }
     Ok(change)
@@ -299,8 +317,10 @@ mod tests {
 
     /// Numbers around the bounds of chunks and containers, and anywhere.
     fn targets() -> impl Strategy<Value = RoaringBitmap> {
-        let near = (0..70_u32, 0..4_u32).prop_map(|(chunk, place)| chunk * CHUNK_TARGETS + [0, 1, 700, 1023][place as usize]);
-        vec(prop_oneof![16 => near, 4 => any::<u32>(), 1 => Just(u32::MAX)], 0..60).prop_map(RoaringBitmap::from_iter)
+        let near = (0..70_u32, 0..4_u32)
+            .prop_map(|(chunk, place)| chunk * CHUNK_TARGETS + [0, 1, 700, 1023][place as usize]);
+        vec(prop_oneof![16 => near, 4 => any::<u32>(), 1 => Just(u32::MAX)], 0..60)
+            .prop_map(RoaringBitmap::from_iter)
     }
 
     proptest! {

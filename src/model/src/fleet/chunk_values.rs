@@ -1,5 +1,5 @@
-//! Values of the targets of a chunk, stored as one set of targets for each value: most neighbors have the same. Knows nothing of what the
-//! values mean.
+//! Values of the targets of a chunk, stored as one set of targets for each value: most neighbors
+//! have the same. Knows nothing of what the values mean.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,9 @@ impl<V: Ord> ChunkValues<V> {
 
     /// The targets whose value is `value`.
     pub fn with(&self, value: &V) -> TargetChunk {
-        self.0.binary_search_by(|(known, _)| known.cmp(value)).map_or_else(|_| TargetChunk::default(), |place| self.0[place].1)
+        self.0
+            .binary_search_by(|(known, _)| known.cmp(value))
+            .map_or_else(|_| TargetChunk::default(), |place| self.0[place].1)
     }
 
     /// Every value with its targets, in order.
@@ -67,7 +69,9 @@ impl<V: Ord> ChunkValues<V> {
 
     /// The targets whose value differs from the one in `other`.
     pub fn moved(&self, other: &Self) -> TargetChunk {
-        let stayed = self.0.iter().fold(TargetChunk::default(), |all, (value, targets)| all | (*targets & other.with(value)));
+        let stayed = self.0.iter().fold(TargetChunk::default(), |all, (value, targets)| {
+            all | (*targets & other.with(value))
+        });
         (self.targets() | other.targets()) - stayed
     }
 

@@ -22,13 +22,20 @@ use crate::{
 };
 use crate::{ids::PipelineName, rollout::selection};
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &EnvironmentAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &EnvironmentAction,
+) -> Result<Subject, RuleError> {
     match action {
-        EnvironmentAction::Create { name, selector, policy } => create(context, name, selector, policy),
+        EnvironmentAction::Create { name, selector, policy } => {
+            create(context, name, selector, policy)
+        }
         EnvironmentAction::Edit { name, edit: wanted } => edit(context, name, wanted),
         EnvironmentAction::Rename { name, to } => rename(context, name, to),
         EnvironmentAction::Remove { name } => remove(context, name),
-        EnvironmentAction::Undeploy { name, pipeline, why } => undeploy(context, name, pipeline, why.as_ref()),
+        EnvironmentAction::Undeploy { name, pipeline, why } => {
+            undeploy(context, name, pipeline, why.as_ref())
+        }
         EnvironmentAction::Freeze { name, why } => {
             let freeze = Freeze { why: why.clone(), by: context.principal.clone(), at: context.at };
             set_frozen(context, name, Some(freeze))
@@ -37,10 +44,18 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Environmen
         EnvironmentAction::Restart { name, pipeline, target, why } => {
             restart::request(context, name, pipeline, target.as_ref(), why.as_ref())
         }
-        EnvironmentAction::Heal { name, pipeline, targets } => restart::heal(context, name, pipeline, targets),
-        EnvironmentAction::MoveInstances { name, pipeline } => move_instances(context, name, pipeline),
-        EnvironmentAction::AdvanceRestart { name, pipeline, overdue } => restart::advance(context, name, pipeline, overdue),
-        EnvironmentAction::CatchUp { name, pipeline, targets, given_up } => catch_up(context, name, pipeline, targets, given_up),
+        EnvironmentAction::Heal { name, pipeline, targets } => {
+            restart::heal(context, name, pipeline, targets)
+        }
+        EnvironmentAction::MoveInstances { name, pipeline } => {
+            move_instances(context, name, pipeline)
+        }
+        EnvironmentAction::AdvanceRestart { name, pipeline, overdue } => {
+            restart::advance(context, name, pipeline, overdue)
+        }
+        EnvironmentAction::CatchUp { name, pipeline, targets, given_up } => {
+            catch_up(context, name, pipeline, targets, given_up)
+        }
         EnvironmentAction::StopWarmRelease { name, pipeline, rollout } => {
             traffic::stop_warm_release(context, name, pipeline, *rollout)
         }
@@ -69,7 +84,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Environmen
             }
             environment.revision = context.index;
             context.tables.put(&environment)?;
-            context.event(subject.clone(), EventKind::EnvironmentQuarantineCleared).data(DataKey::Release, release);
+            context
+                .event(subject.clone(), EventKind::EnvironmentQuarantineCleared)
+                .data(DataKey::Release, release);
             Ok(subject)
         }
     }
@@ -97,7 +114,9 @@ fn create<T: Tables>(
     check(&environment)?;
     let members = selected(context.tables, selector)?;
     set_members(context, &mut environment, &members)?;
-    context.event(subject.clone(), EventKind::EnvironmentCreated).data(DataKey::Targets, members.len());
+    context
+        .event(subject.clone(), EventKind::EnvironmentCreated)
+        .data(DataKey::Targets, members.len());
     context.tables.put(&environment)?;
     context.created.push(subject.clone());
     Ok(subject)
@@ -111,7 +130,11 @@ fn check(environment: &Environment) -> Result<(), RuleError> {
 }
 
 /// A new policy holds for the rollouts that begin from now on.
-fn edit<T: Tables>(context: &mut Context<'_, T>, name: &EnvironmentName, edit: &EnvironmentEdit) -> Result<Subject, RuleError> {
+fn edit<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+    edit: &EnvironmentEdit,
+) -> Result<Subject, RuleError> {
     let before = context.environment(name)?;
     let subject = Subject::Environment(name.clone());
     context.check_revision(&subject, before.revision)?;
@@ -143,7 +166,10 @@ fn settings(Environment { selector, policy, .. }: &Environment) -> [(&'static st
         ("selector", format!("{selector:?}")),
         ("pause_inconclusive", policy.pause_inconclusive.to_string()),
         ("min_bake", policy.min_bake.unwrap_or_default().to_string()),
-        ("max_first_wave", policy.max_first_wave.unwrap_or(Amount::Share(BasisPoints::ALL)).to_string()),
+        (
+            "max_first_wave",
+            policy.max_first_wave.unwrap_or(Amount::Share(BasisPoints::ALL)).to_string(),
+        ),
     ]
 }
 
@@ -156,8 +182,12 @@ fn set_frozen<T: Tables>(
     let subject = Subject::Environment(name.clone());
     context.check_revision(&subject, environment.revision)?;
     match &freeze {
-        Some(freeze) if freeze.why.trim().is_empty() => return Err(invalid("why", "a freeze needs a reason that is not blank")),
-        Some(freeze) => context.event(subject.clone(), EventKind::EnvironmentFrozen).why(&freeze.why),
+        Some(freeze) if freeze.why.trim().is_empty() => {
+            return Err(invalid("why", "a freeze needs a reason that is not blank"));
+        }
+        Some(freeze) => {
+            context.event(subject.clone(), EventKind::EnvironmentFrozen).why(&freeze.why)
+        }
         None => context.event(subject.clone(), EventKind::EnvironmentUnfrozen),
     };
     environment.frozen = freeze;
@@ -169,8 +199,13 @@ fn set_frozen<T: Tables>(
 /// Refuses labels or a selector beyond [`LABELS_MAX`] entries or 100 bytes in a name or value.
 pub(crate) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), RuleError> {
     let short = |text: &String| text.len() <= 100 && !text.chars().any(char::is_control);
-    if labels.len() > LABELS_MAX || !labels.iter().all(|(name, value)| !name.is_empty() && short(name) && short(value)) {
-        return Err(invalid("labels", format!("there may be {LABELS_MAX} of them, with names and values of up to 100 bytes")));
+    if labels.len() > LABELS_MAX
+        || !labels.iter().all(|(name, value)| !name.is_empty() && short(name) && short(value))
+    {
+        return Err(invalid(
+            "labels",
+            format!("there may be {LABELS_MAX} of them, with names and values of up to 100 bytes"),
+        ));
     }
     Ok(())
 }
@@ -180,7 +215,8 @@ fn move_instances<T: Tables>(
     name: &EnvironmentName,
     pipeline: &PipelineName,
 ) -> Result<Subject, RuleError> {
-    let (subject, mut deployment) = (Subject::Environment(name.clone()), context.deployment(name, pipeline)?);
+    let (subject, mut deployment) =
+        (Subject::Environment(name.clone()), context.deployment(name, pipeline)?);
     let chosen = selection::choose(context.tables, &deployment)?;
     let before = std::mem::replace(&mut deployment.chosen, chosen);
     for chosen in deployment.chosen.iter().filter(|chosen| !before.contains(chosen)) {

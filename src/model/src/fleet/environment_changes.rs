@@ -1,5 +1,5 @@
-//! Applies the commands that change what an environment is or runs: other members, undeploy, rename and removal. Their dependents were
-//! checked before.
+//! Applies the commands that change what an environment is or runs: other members, undeploy, rename
+//! and removal. Their dependents were checked before.
 
 use roaring::RoaringBitmap;
 
@@ -21,7 +21,8 @@ use crate::{
     units::Timestamp,
 };
 
-/// Makes `after` the members of an environment in which no rollout is at work. Those that come follow the stable releases, as after a join.
+/// Makes `after` the members of an environment in which no rollout is at work. Those that come
+/// follow the stable releases, as after a join.
 pub(super) fn set_members<T: Tables>(
     context: &mut Context<'_, T>,
     environment: &mut Environment,
@@ -38,7 +39,8 @@ pub(super) fn set_members<T: Tables>(
             check_not_shared(context.tables, environment, &coming, &deployment.pipeline)?;
             releases.push(context.release(stable)?);
         }
-        let retained: RoaringBitmap = deployment.retained.iter().flat_map(|(_, targets)| targets & &leaving).collect();
+        let retained: RoaringBitmap =
+            deployment.retained.iter().flat_map(|(_, targets)| targets & &leaving).collect();
         if !retained.is_empty() {
             retained.iter().for_each(|target| _ = deployment.stop_retaining(target));
             context.put_deployment(&mut deployment)?;
@@ -59,8 +61,8 @@ fn check_not_frozen(environment: &Environment, now: Timestamp) -> Result<(), Rej
     }
 }
 
-/// Takes the pipeline out of the routes and of the desired states. Its ports are free at once: an agent gives no instance a port that
-/// another one still has.
+/// Takes the pipeline out of the routes and of the desired states. Its ports are free at once: an
+/// agent gives no instance a port that another one still has.
 pub(super) fn undeploy<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -72,7 +74,11 @@ pub(super) fn undeploy<T: Tables>(
     context.pipeline(pipeline)?;
     let deployment = context.deployment(name, pipeline)?;
     if deployment.history.is_empty() {
-        return Err(Rejection::NotDeployed { environment: name.clone(), pipeline: pipeline.clone() }.into());
+        return Err(Rejection::NotDeployed {
+            environment: name.clone(),
+            pipeline: pipeline.clone(),
+        }
+        .into());
     }
     check_operator(&environment, &context.principal, "undeploy")?;
     check_not_frozen(&environment, context.at)?;
@@ -99,18 +105,27 @@ pub(super) fn rename<T: Tables>(
         return Err(Rejection::Exists(subject).into());
     }
     let (environment, members, deployments) = take(context, name)?;
-    context.tables.put(&Environment { name: to.clone(), revision: context.index, ..environment })?;
+    context.tables.put(&Environment {
+        name: to.clone(),
+        revision: context.index,
+        ..environment
+    })?;
     change_set::<EnvironmentMembers, _>(context.tables, to, &members, &RoaringBitmap::new())?;
     for deployment in deployments {
         context.keep_quarantined(to, &deployment.pipeline, deployment.quarantined)?;
     }
     rename_environment(context, name, to)?;
-    task::lifecycle::relocate(context, |at, pipeline| (at == name).then(|| Some((to.clone(), pipeline.clone()))))?;
+    task::lifecycle::relocate(context, |at, pipeline| {
+        (at == name).then(|| Some((to.clone(), pipeline.clone())))
+    })?;
     context.event(subject.clone(), EventKind::EnvironmentRenamed).moved(name, to);
     Ok(subject)
 }
 
-pub(super) fn remove<T: Tables>(context: &mut Context<'_, T>, name: &EnvironmentName) -> Result<Subject, RuleError> {
+pub(super) fn remove<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &EnvironmentName,
+) -> Result<Subject, RuleError> {
     take(context, name)?;
     let subject = Subject::Environment(name.clone());
     task::lifecycle::relocate(context, |at, _| (at == name).then_some(None))?;
@@ -125,9 +140,12 @@ fn take<T: Tables>(
 ) -> Result<(Environment, RoaringBitmap, Vec<Deployment>), RuleError> {
     let environment = context.environment(name)?;
     context.check_revision(&Subject::Environment(name.clone()), environment.revision)?;
-    let (members, deployments) = (members(context.tables, name)?, deployments_in(context.tables, name)?);
+    let (members, deployments) =
+        (members(context.tables, name)?, deployments_in(context.tables, name)?);
     change_set::<EnvironmentMembers, _>(context.tables, name, &RoaringBitmap::new(), &members)?;
-    deployments.iter().try_for_each(|deployment| task::lifecycle::forget(context, &deployment.pipeline, name))?;
+    deployments
+        .iter()
+        .try_for_each(|deployment| task::lifecycle::forget(context, &deployment.pipeline, name))?;
     deployments.iter().try_for_each(|deployment| context.delete_deployment(deployment))?;
     context.tables.delete::<Environment>(&environment.key())?;
     Ok((environment, members, deployments))

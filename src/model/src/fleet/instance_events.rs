@@ -1,4 +1,5 @@
-//! The news in a batch of reports, as events: instances that failed, were restarted or recovered. Knows nothing of rollouts.
+//! The news in a batch of reports, as events: instances that failed, were restarted or recovered.
+//! Knows nothing of rollouts.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use crate::{
     tables::{Tables, TablesError, key},
 };
 
-/// The most events of one command that name a target. The rest is counted in one more, since a whole fleet may crash at once.
+/// The most events of one command that name a target. The rest is counted in one more, since a
+/// whole fleet may crash at once.
 const NAMED_MAX: usize = 20;
 
 /// The events of one batch of reports.
@@ -32,13 +34,20 @@ impl InstanceEvents {
         observation: &Observation,
     ) -> Result<(), TablesError> {
         let report = &observation.report;
-        let was_failing = before.is_some_and(|before| before.progress.is_failing() && before.release == report.release);
+        let was_failing = before
+            .is_some_and(|before| before.progress.is_failing() && before.release == report.release);
         if report.progress.is_failing() && !was_failing {
             self.append(context, EventKind::InstanceFailed, observation, None)?;
         }
         for instance in report.staying().filter(|instance| instance.restarts > 0) {
-            let is_same = |known: &&InstanceObserved| (&known.service, &known.release) == (&instance.service, &instance.release);
-            if before.iter().flat_map(|before| &before.instances).filter(is_same).all(|known| known.restarts < instance.restarts)
+            let is_same = |known: &&InstanceObserved| {
+                (&known.service, &known.release) == (&instance.service, &instance.release)
+            };
+            if before
+                .iter()
+                .flat_map(|before| &before.instances)
+                .filter(is_same)
+                .all(|known| known.restarts < instance.restarts)
             {
                 self.append(context, EventKind::InstanceRestarted, observation, Some(instance))?;
             }
@@ -62,21 +71,27 @@ impl InstanceEvents {
         }
         let Some(target) = context.tables.get::<Target>(&key(*target))? else { return Ok(()) };
         self.named += 1;
-        let event = context.event(Subject::Target(target.info.name), kind).data(DataKey::Pipeline, &report.pipeline);
+        let event = context
+            .event(Subject::Target(target.info.name), kind)
+            .data(DataKey::Pipeline, &report.pipeline);
         let failure = report.failure.as_ref();
         let failed_service = failure.and_then(|failure| failure.service.as_ref());
         let service = restarted.map(|instance| &instance.service).or(failed_service);
         if let Some(service) = service {
             event.data(DataKey::Service, service);
         }
-        if let Some(release) = restarted.map(|instance| &instance.release).or(report.release.as_ref()) {
+        if let Some(release) =
+            restarted.map(|instance| &instance.release).or(report.release.as_ref())
+        {
             event.data(DataKey::Release, release);
         }
         if let Some(instance) = restarted.or(report.instances.last()) {
             event.data(DataKey::Environment, &instance.environment);
         }
         if let Some(instance) = restarted {
-            let exit = failure.filter(|_| failed_service == service).and_then(|failure| failure.exit.as_ref());
+            let exit = failure
+                .filter(|_| failed_service == service)
+                .and_then(|failure| failure.exit.as_ref());
             event.data(DataKey::Restarts, instance.restarts).why_given(exit);
         } else if kind == EventKind::InstanceFailed {
             event.why_given(failure.map(|failure| &failure.reason));

@@ -1,4 +1,5 @@
-//! Lets targets join: gives them a number, an address, ports, and their place in the environments that select them.
+//! Lets targets join: gives them a number, an address, ports, and their place in the environments
+//! that select them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,9 @@ use crate::{
         chunk::set_contains,
         environment_apply::check_labels,
         port_leases,
-        target_steps::{by_address, change_lost, forget_reports, lease_ports, set_member, stop_retaining, touch},
+        target_steps::{
+            by_address, change_lost, forget_reports, lease_ports, set_member, stop_retaining, touch,
+        },
     },
     ids::{EnvironmentName, PipelineName, TargetName},
     rejection::{Rejection, RuleError},
@@ -23,7 +26,10 @@ use crate::{
 };
 
 /// Adds a target, or updates its properties, and its membership in every environment.
-pub(super) fn join<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) -> Result<Subject, RuleError> {
+pub(super) fn join<T: Tables>(
+    context: &mut Context<'_, T>,
+    info: &TargetInfo,
+) -> Result<Subject, RuleError> {
     check(info)?;
     let subject = Subject::Target(info.name.clone());
     let known: Option<TargetByName> = context.tables.get(&key(info.name.as_str()))?;
@@ -35,8 +41,14 @@ pub(super) fn join<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) -
         None => new_target(context, info)?,
     };
     if let Some(before) = &before {
-        if (TargetInfo { agent_version: info.agent_version.clone(), peer: info.peer, ..before.info.clone() }) == *info {
-            // Only the agent's version or its peer port differs: environments, ports and addresses stay the same.
+        if (TargetInfo {
+            agent_version: info.agent_version.clone(),
+            peer: info.peer,
+            ..before.info.clone()
+        }) == *info
+        {
+            // Only the agent's version or its peer port differs: environments, ports and addresses
+            // stay the same.
             context.tables.put(&target)?;
             joined(context, info);
             return Ok(subject);
@@ -61,16 +73,20 @@ pub(crate) fn check_property(what: &str, text: &str) -> Result<(), RuleError> {
     Ok(())
 }
 
-/// Gives a target its environments, with the ports of what they run and of no other pipeline. `before` is none for a new target.
+/// Gives a target its environments, with the ports of what they run and of no other pipeline.
+/// `before` is none for a new target.
 pub(super) fn enter_environments<T: Tables>(
     context: &mut Context<'_, T>,
     target: &Target,
     before: Option<&TargetInfo>,
 ) -> Result<(), RuleError> {
-    let is_moved = before.is_some_and(|before| (&before.region, &before.zone) != (&target.info.region, &target.info.zone));
+    let is_moved = before.is_some_and(|before| {
+        (&before.region, &before.zone) != (&target.info.region, &target.info.zone)
+    });
     let environments = join_environments(context, target, is_moved)?;
     let pipelines = pipelines_of(context, &target.info.name, &environments)?;
-    // A drained target returns with each service on its former ports, to which a gateway without a server still routes.
+    // A drained target returns with each service on its former ports, to which a gateway without a
+    // server still routes.
     if before.is_some() && !target.is_drained {
         port_leases::free_except(context.tables, target.index, &pipelines)?;
     }
@@ -79,18 +95,28 @@ pub(super) fn enter_environments<T: Tables>(
 
 fn check(info: &TargetInfo) -> Result<(), RuleError> {
     check_labels(&info.labels)?;
-    for (what, text) in [("region", &info.region), ("zone", &info.zone), ("agent_version", &info.agent_version)] {
+    for (what, text) in
+        [("region", &info.region), ("zone", &info.zone), ("agent_version", &info.agent_version)]
+    {
         check_property(what, text)?;
     }
     if info.ports.first < 1024 || info.ports.pairs() == 0 {
-        return Err(invalid("ports", "the range must begin at 1024 or above and hold at least two ports"));
+        return Err(invalid(
+            "ports",
+            "the range must begin at 1024 or above and hold at least two ports",
+        ));
     }
     Ok(())
 }
 
-/// Refuses a target whose port range overlaps that of another one at the same address: they would get each other's traffic. A lost target
-/// is displaced instead: it keeps its number, and its reports are deleted, so that gateways do not route to it at that address.
-fn take_address<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo, own: Option<u32>) -> Result<(), RuleError> {
+/// Refuses a target whose port range overlaps that of another one at the same address: they would
+/// get each other's traffic. A lost target is displaced instead: it keeps its number, and its
+/// reports are deleted, so that gateways do not route to it at that address.
+fn take_address<T: Tables>(
+    context: &mut Context<'_, T>,
+    info: &TargetInfo,
+    own: Option<u32>,
+) -> Result<(), RuleError> {
     let at_address = Scan::prefix(key(info.address.to_string().as_str()));
     for other in context.tables.scan::<TargetByAddress>(&at_address, SCAN_RECORDS_MAX)? {
         if Some(other.index) == own {
@@ -112,10 +138,13 @@ fn take_address<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo, own:
     Ok(())
 }
 
-/// Reads a target that joined before. If it was displaced, it holds its address again: others are refused there from now on.
+/// Reads a target that joined before. If it was displaced, it holds its address again: others are
+/// refused there from now on.
 fn known_target<T: Tables>(context: &mut Context<'_, T>, index: u32) -> Result<Target, RuleError> {
     let known: Option<Target> = context.tables.get(&key(index))?;
-    let Some(mut known) = known else { return Err(invalid("target", "its name is known, its record is not")) };
+    let Some(mut known) = known else {
+        return Err(invalid("target", "its name is known, its record is not"));
+    };
     if known.is_displaced {
         change_lost(context, &RoaringBitmap::new(), &RoaringBitmap::from([index]))?;
         (known.is_displaced, known.revision) = (false, context.index);
@@ -125,14 +154,25 @@ fn known_target<T: Tables>(context: &mut Context<'_, T>, index: u32) -> Result<T
 }
 
 /// Gives a target that never joined its number.
-fn new_target<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) -> Result<Target, RuleError> {
+fn new_target<T: Tables>(
+    context: &mut Context<'_, T>,
+    info: &TargetInfo,
+) -> Result<Target, RuleError> {
     let index = context.cluster.next_target;
     context.cluster.next_target += 1;
     context.cluster.target_count += 1;
     context.tables.put(&TargetByName { name: info.name.clone(), index })?;
     context.created.push(Subject::Target(info.name.clone()));
     let (joined_at, revision) = (context.at, context.index);
-    Ok(Target { index, info: info.clone(), cordoned: None, is_drained: false, is_displaced: false, joined_at, revision })
+    Ok(Target {
+        index,
+        info: info.clone(),
+        cordoned: None,
+        is_drained: false,
+        is_displaced: false,
+        joined_at,
+        revision,
+    })
 }
 
 fn joined<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) {
@@ -140,8 +180,8 @@ fn joined<T: Tables>(context: &mut Context<'_, T>, info: &TargetInfo) {
     event.data(DataKey::Zone, &info.zone).data(DataKey::Region, &info.region);
 }
 
-/// Makes a target a member of the environments that select it, and of no others. Returns their names. `is_moved`: it changed its zone or
-/// region, on which plans depend.
+/// Makes a target a member of the environments that select it, and of no others. Returns their
+/// names. `is_moved`: it changed its zone or region, on which plans depend.
 fn join_environments<T: Tables>(
     context: &mut Context<'_, T>,
     target: &Target,
@@ -165,7 +205,8 @@ fn join_environments<T: Tables>(
     Ok(environments)
 }
 
-/// The pipelines that the `environments` of a target run. Refuses two that run the same: only one of them can assign the target a release.
+/// The pipelines that the `environments` of a target run. Refuses two that run the same: only one
+/// of them can assign the target a release.
 fn pipelines_of<T: Tables>(
     context: &Context<'_, T>,
     target: &TargetName,
@@ -181,7 +222,13 @@ fn pipelines_of<T: Tables>(
             let other = seen.insert(deployment.pipeline.clone(), environment);
             if let Some(other) = other.filter(|_| is_enforced(Check::SharedTarget)) {
                 let (target, one, other) = (target.clone(), environment.clone(), other.clone());
-                return Err(Rejection::SharedTarget { target, one, other, pipeline: deployment.pipeline }.into());
+                return Err(Rejection::SharedTarget {
+                    target,
+                    one,
+                    other,
+                    pipeline: deployment.pipeline,
+                }
+                .into());
             }
         }
     }

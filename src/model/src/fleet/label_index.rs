@@ -1,4 +1,5 @@
-//! Index of targets by label, so that a selector is evaluated without reading targets. Knows nothing of environments.
+//! Index of targets by label, so that a selector is evaluated without reading targets. Knows
+//! nothing of environments.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +56,11 @@ fn prefix(label: Option<&Label>) -> Key {
 }
 
 /// Updates the index for a target whose record is about to become `after`, or to be deleted.
-pub(super) fn update<T: Tables>(tables: &mut T, target: u32, after: Option<&Target>) -> Result<(), TablesError> {
+pub(super) fn update<T: Tables>(
+    tables: &mut T,
+    target: u32,
+    after: Option<&Target>,
+) -> Result<(), TablesError> {
     let before: Option<Target> = tables.get(&key(target))?;
     let [before, after] = [before.as_ref(), after].map(entries);
     let (none, only) = (RoaringBitmap::new(), RoaringBitmap::from([target]));
@@ -74,6 +79,9 @@ fn entries(target: Option<&Target>) -> BTreeSet<Option<Label>> {
 }
 
 /// The targets that have `label` and are not drained; without one, all that are not drained.
-pub(super) fn with_label<T: ReadTables>(tables: &T, label: Option<Label>) -> Result<RoaringBitmap, TablesError> {
+pub(super) fn with_label<T: ReadTables>(
+    tables: &T,
+    label: Option<Label>,
+) -> Result<RoaringBitmap, TablesError> {
     read_set::<TargetsByLabel, T>(tables, prefix(label.as_ref()))
 }

@@ -1,4 +1,5 @@
-//! The whole fleet as one byte for each target. Reads a few records for each 1,024 targets. Knows nothing of how the map is drawn.
+//! The whole fleet as one byte for each target. Reads a few records for each 1,024 targets. Knows
+//! nothing of how the map is drawn.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +51,8 @@ pub struct FleetMap {
     pub zones: BTreeMap<Zone, RoaringBitmap>,
     /// The newest releases that targets report, newest first. Empty on a map of all pipelines.
     pub releases: Vec<ReleaseId>,
-    /// By the number of the chunk, a byte for each of its targets: the state, and above it 1 plus the place in `releases`.
+    /// By the number of the chunk, a byte for each of its targets: the state, and above it 1 plus
+    /// the place in `releases`.
     pub chunks: BTreeMap<u32, Vec<u8>>,
 }
 
@@ -59,7 +61,10 @@ impl FleetMap {
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn of<T: ReadTables>(tables: &T, pipeline: Option<&PipelineName>) -> Result<Self, TablesError> {
+    pub fn of<T: ReadTables>(
+        tables: &T,
+        pipeline: Option<&PipelineName>,
+    ) -> Result<Self, TablesError> {
         let (mut map, connected) = (Self::default(), connected(tables)?);
         let mut reached: Vec<(ReleaseId, u32, TargetChunk)> = Vec::new();
         for attributes in tables.scan::<TargetAttributes>(&Scan::all(), SCAN_RECORDS_MAX)? {
@@ -75,7 +80,9 @@ impl FleetMap {
                     *by_health.entry(health).or_default() |= targets;
                 }
                 let releases = observed.releases.iter().filter(|_| pipeline.is_some());
-                reached.extend(releases.filter_map(|(release, targets)| Some((release.clone()?, chunk, *targets & all))));
+                reached.extend(releases.filter_map(|(release, targets)| {
+                    Some((release.clone()?, chunk, *targets & all))
+                }));
             };
             match pipeline {
                 Some(pipeline) => add(ObservedTargets::load(tables, chunk, pipeline)?),
@@ -85,7 +92,10 @@ impl FleetMap {
                 }
             }
             let healths = by_health.into_iter().map(|(health, targets)| (health.into(), targets));
-            let layers = [(CellState::Idle, all)].into_iter().chain(healths).chain([(CellState::Cordoned, attributes.cordoned)]);
+            let layers = [(CellState::Idle, all)]
+                .into_iter()
+                .chain(healths)
+                .chain([(CellState::Cordoned, attributes.cordoned)]);
             let mut cells = vec![0; CHUNK_TARGETS as usize];
             for (state, targets) in layers {
                 targets.bitmap(0).iter().for_each(|place| cells[place as usize] = state as u8);
@@ -100,9 +110,15 @@ impl FleetMap {
         let all: BTreeSet<&ReleaseId> = reached.iter().map(|(release, ..)| release).collect();
         self.releases = all.into_iter().rev().take(RELEASES_MAX).cloned().collect();
         for (release, chunk, targets) in reached {
-            let number = self.releases.iter().position(|known| known == release).unwrap_or(RELEASES_MAX) as u8 + 1;
+            let number =
+                self.releases.iter().position(|known| known == release).unwrap_or(RELEASES_MAX)
+                    as u8
+                    + 1;
             let Some(cells) = self.chunks.get_mut(chunk) else { continue };
-            targets.bitmap(0).iter().for_each(|place| cells[place as usize] |= number << STATE_BITS);
+            targets
+                .bitmap(0)
+                .iter()
+                .for_each(|place| cells[place as usize] |= number << STATE_BITS);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Reads which targets belong to an environment, are connected, or are lost. Knows nothing of how that changes.
+//! Reads which targets belong to an environment, are connected, or are lost. Knows nothing of how
+//! that changes.
 
 use std::collections::BTreeSet;
 
@@ -22,12 +23,14 @@ pub enum TargetState {
     Connected,
     /// Its agent is away, but not for long enough to be lost: rollouts wait for it.
     Disconnected,
-    /// The leader declared it lost, [`TARGET_GRACE`](crate::fleet::TARGET_GRACE) after its agent left.
+    /// The leader declared it lost, [`TARGET_GRACE`](crate::fleet::TARGET_GRACE) after its agent
+    /// left.
     Lost,
 }
 
 impl TargetState {
-    /// The state of `target`, where `lost` is the record of its chunk. A connection counts for more than having been declared lost.
+    /// The state of `target`, where `lost` is the record of its chunk. A connection counts for more
+    /// than having been declared lost.
     pub fn of(target: u32, connected: &RoaringBitmap, lost: Option<&LostTargets>) -> Self {
         if connected.contains(target) {
             TargetState::Connected
@@ -61,7 +64,10 @@ pub fn target_state<T: ReadTables>(tables: &T, target: u32) -> Result<TargetStat
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn members<T: ReadTables>(tables: &T, environment: &EnvironmentName) -> Result<RoaringBitmap, TablesError> {
+pub fn members<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+) -> Result<RoaringBitmap, TablesError> {
     read_set::<EnvironmentMembers, T>(tables, key(environment.as_str()))
 }
 
@@ -73,7 +79,9 @@ pub(crate) fn members_in_chunks<T: ReadTables>(
 ) -> Result<RoaringBitmap, TablesError> {
     let mut members = RoaringBitmap::new();
     for chunk in chunks {
-        if let Some(record) = tables.get::<EnvironmentMembers>(&EnvironmentMembers::chunk_key(environment, *chunk))? {
+        if let Some(record) =
+            tables.get::<EnvironmentMembers>(&EnvironmentMembers::chunk_key(environment, *chunk))?
+        {
             members |= record.targets.bitmap(*chunk);
         }
     }
@@ -84,7 +92,11 @@ pub(crate) fn members_in_chunks<T: ReadTables>(
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn is_member<T: ReadTables>(tables: &T, environment: &EnvironmentName, target: u32) -> Result<bool, TablesError> {
+pub fn is_member<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+    target: u32,
+) -> Result<bool, TablesError> {
     set_contains::<EnvironmentMembers, T>(tables, environment, target)
 }
 
@@ -110,20 +122,30 @@ pub fn connected_to<T: ReadTables>(tables: &T, server: u64) -> Result<RoaringBit
     Ok(connected)
 }
 
-/// The servers to which the agent of `target` is connected: for a while after it has moved, the former one too.
+/// The servers to which the agent of `target` is connected: for a while after it has moved, the
+/// former one too.
 ///
 /// # Errors
 /// When state cannot be read.
 pub fn servers_of<T: ReadTables>(tables: &T, target: u32) -> Result<Vec<u64>, TablesError> {
-    let of_chunk = tables.scan::<Presence>(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?;
-    Ok(of_chunk.iter().filter(|presence| presence.connected.contains(target)).map(|presence| presence.server).collect())
+    let of_chunk =
+        tables.scan::<Presence>(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?;
+    Ok(of_chunk
+        .iter()
+        .filter(|presence| presence.connected.contains(target))
+        .map(|presence| presence.server)
+        .collect())
 }
 
-/// Those of `targets` whose agents are connected to any server. Reads only the chunks that cover `targets`.
+/// Those of `targets` whose agents are connected to any server. Reads only the chunks that cover
+/// `targets`.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn connected_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
+pub fn connected_of<T: ReadTables>(
+    tables: &T,
+    targets: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
     let mut connected = RoaringBitmap::new();
     for chunk in chunk_numbers(targets) {
         for presence in tables.scan::<Presence>(&Scan::prefix(key(chunk)), SCAN_RECORDS_MAX)? {
@@ -137,7 +159,10 @@ pub fn connected_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Resul
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn lost_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
+pub fn lost_of<T: ReadTables>(
+    tables: &T,
+    targets: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
     let mut lost = RoaringBitmap::new();
     for chunk in chunk_numbers(targets) {
         if let Some(record) = tables.get::<LostTargets>(&key(chunk))? {
@@ -147,8 +172,8 @@ pub fn lost_of<T: ReadTables>(tables: &T, targets: &RoaringBitmap) -> Result<Roa
     Ok(lost & targets)
 }
 
-/// The targets that the leader declared lost and that have not connected since. Reads a time for each of them: whoever asks about one
-/// environment uses [`lost_of`].
+/// The targets that the leader declared lost and that have not connected since. Reads a time for
+/// each of them: whoever asks about one environment uses [`lost_of`].
 ///
 /// # Errors
 /// When state cannot be read.

@@ -24,13 +24,14 @@ pub use self::attributes::{TargetAttributes, Zone, cordoned_of, existing_of};
 pub use self::label_index::TargetsByLabel;
 pub(crate) use self::membership::members_in_chunks;
 pub use self::membership::{
-    TargetState, connected, connected_of, connected_to, is_member, lost, lost_of, members, servers_of, target_state,
+    TargetState, connected, connected_of, connected_to, is_member, lost, lost_of, members,
+    servers_of, target_state,
 };
 pub use self::observed::{ObservedSets, ObservedTargets};
 pub use self::returning::ReturningAgent;
 pub(crate) use self::selector::selected;
 pub use self::state::{
-    CACHE_LABEL, Environment, EnvironmentEdit, EnvironmentMembers, Freeze, LABELS_MAX, LostTargets, PeerInfo, PolicyLimits,
-    PortLeases, PortRange, Presence, RegisteredGateway, TARGET_GRACE, Target, TargetByAddress, TargetByName, TargetInfo,
-    is_cache, lease_key,
+    CACHE_LABEL, Environment, EnvironmentEdit, EnvironmentMembers, Freeze, LABELS_MAX, LostTargets,
+    PeerInfo, PolicyLimits, PortLeases, PortRange, Presence, RegisteredGateway, TARGET_GRACE,
+    Target, TargetByAddress, TargetByName, TargetInfo, is_cache, lease_key,
 };

@@ -1,4 +1,5 @@
-//! Reports of agents: the progress of a release on a target, its instances, and the details of a failure.
+//! Reports of agents: the progress of a release on a target, its instances, and the details of a
+//! failure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ pub enum Progress {
     Healthy,
     /// Was healthy, and is no longer by its own fault.
     Unhealthy,
-    /// Did not become healthy. The instances of the release before keep serving, unless they had to stop first.
+    /// Did not become healthy. The instances of the release before keep serving, unless they had to
+    /// stop first.
     Failed,
     /// Nothing should run, and instances still drain or stop.
     Stopping,
@@ -67,7 +69,8 @@ pub enum InstanceState {
     Unhealthy,
     /// Finishes its requests and takes no new ones.
     Draining,
-    /// Passes its probes, and is kept beside the assigned release. Takes only the traffic that a split sends to its release.
+    /// Passes its probes, and is kept beside the assigned release. Takes only the traffic that a
+    /// split sends to its release.
     Warm,
 }
 
@@ -116,7 +119,8 @@ pub struct TargetFailure {
     pub output_blob: Option<Digest>,
 }
 
-/// Step of an open rollout that assigned a target its release of a pipeline. A rollout takes each step at most once for each target.
+/// Step of an open rollout that assigned a target its release of a pipeline. A rollout takes each
+/// step at most once for each target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AssignedBy {
@@ -124,14 +128,17 @@ pub enum AssignedBy {
     Change(RolloutId),
     /// The rollout reverted the target to the stable release.
     Revert(RolloutId),
-    /// No rollout: the [`Restart`](crate::rollout::Restart) of this number has reached the target, which replaces its instances once.
+    /// No rollout: the [`Restart`](crate::rollout::Restart) of this number has reached the target,
+    /// which replaces its instances once.
     Restart(u64),
-    /// The rollback found the target at risk and has not moved it yet. Its release stays: the answer shows whether it has recovered.
+    /// The rollback found the target at risk and has not moved it yet. Its release stays: the
+    /// answer shows whether it has recovered.
     TakeOver(RolloutId),
 }
 
 impl AssignedBy {
-    /// Whether an agent that followed the step `before` tries its release once more, also where it failed.
+    /// Whether an agent that followed the step `before` tries its release once more, also where it
+    /// failed.
     pub fn is_new_attempt(self, before: Option<Self>) -> bool {
         Some(self) != before && !matches!(self, Self::TakeOver(_))
     }
@@ -141,10 +148,11 @@ impl AssignedBy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub pipeline: PipelineName,
-    /// The release that the target should run, as the agent knows it. None where nothing should run.
+    /// The release that the target should run, as the agent knows it. None where nothing should
+    /// run.
     pub release: Option<ReleaseId>,
-    /// Step that assigned `release`, as the agent knows it. A rollout counts only reports that answer its own step: an earlier report may be
-    /// on the same release.
+    /// Step that assigned `release`, as the agent knows it. A rollout counts only reports that
+    /// answer its own step: an earlier report may be on the same release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assigned_by: Option<AssignedBy>,
     pub progress: Progress,
@@ -199,9 +207,9 @@ impl Report {
     }
 }
 
-/// Hash over the newest reports of a target, by which agent and server find out whether they have the same ones: the wrapping sum of the
-/// first 16 bytes of each [`Report::hash`]. Their order does not matter, and a report is replaced in constant time. Guards against loss,
-/// not against forgery.
+/// Hash over the newest reports of a target, by which agent and server find out whether they have
+/// the same ones: the wrapping sum of the first 16 bytes of each [`Report::hash`]. Their order does
+/// not matter, and a report is replaced in constant time. Guards against loss, not against forgery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ReportsHash(pub u128);
@@ -218,7 +226,8 @@ impl ReportsHash {
     }
 
     fn part(report: &Report) -> u128 {
-        // As good as no report: agents forget a pipeline that was undeployed, and state one that was removed.
+        // As good as no report: agents forget a pipeline that was undeployed, and state one that
+        // was removed.
         if report.progress == Progress::Stopped && report.assigned_by.is_none() {
             return 0;
         }
@@ -238,9 +247,11 @@ pub struct ReportOrigin {
 }
 
 impl ReportOrigin {
-    /// Whether it is newer than `known`. Another agent's message always is, since no two agents of a target are admitted at a time.
+    /// Whether it is newer than `known`. Another agent's message always is, since no two agents of
+    /// a target are admitted at a time.
     pub fn is_newer_than(&self, known: &Self) -> bool {
-        self.agent != known.agent || (self.incarnation, self.sequence) > (known.incarnation, known.sequence)
+        self.agent != known.agent
+            || (self.incarnation, self.sequence) > (known.incarnation, known.sequence)
     }
 }
 
@@ -278,10 +289,11 @@ impl Record for Observation {
     }
 }
 
-/// Read access to all reports. There are as many as targets times pipelines, and a server that starts reads them, so storage has a faster way
-/// than record by record.
+/// Read access to all reports. There are as many as targets times pipelines, and a server that
+/// starts reads them, so storage has a faster way than record by record.
 pub trait ReadReports: ReadTables {
-    /// Calls `each` with the target and the report of every [`Observation`], in the order of their keys.
+    /// Calls `each` with the target and the report of every [`Observation`], in the order of their
+    /// keys.
     fn for_each_report(&self, mut each: impl FnMut(u32, &Report)) -> Result<(), TablesError> {
         self.for_each(Scan::all(), |seen: Observation| each(seen.target, &seen.report))
     }
@@ -303,15 +315,26 @@ mod tests {
 
     fn report(serving: bool) -> Report {
         let (pipeline, progress) = ("shop".parse().unwrap(), Progress::Healthy);
-        Report { pipeline, release: None, assigned_by: None, progress, serving, instances: Vec::new(), failure: None }
+        Report {
+            pipeline,
+            release: None,
+            assigned_by: None,
+            progress,
+            serving,
+            instances: Vec::new(),
+            failure: None,
+        }
     }
 
     #[test]
     fn reports_are_read_in_the_order_of_their_targets() {
         let (mut tables, mut read) = (MemoryTables::new(), Vec::new());
         for (target, serving) in [(7, true), (2, false)] {
-            let origin = ReportOrigin { agent: AgentId("a".to_owned()), incarnation: 1, sequence: 1 };
-            tables.put(&Observation { target, report: report(serving), origin, at: Timestamp(1) }).unwrap();
+            let origin =
+                ReportOrigin { agent: AgentId("a".to_owned()), incarnation: 1, sequence: 1 };
+            tables
+                .put(&Observation { target, report: report(serving), origin, at: Timestamp(1) })
+                .unwrap();
         }
         tables.for_each_report(|target, report| read.push((target, report.clone()))).unwrap();
         assert_eq!(read, [(2, report(false)), (7, report(true))]);

@@ -1,5 +1,5 @@
-//! Sets of targets by their last reports on a pipeline, in chunks: a step of a rollout reads one record for each 1,024 targets instead of
-//! their observations. Knows nothing of rollouts.
+//! Sets of targets by their last reports on a pipeline, in chunks: a step of a rollout reads one
+//! record for each 1,024 targets instead of their observations. Knows nothing of rollouts.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -32,7 +32,8 @@ pub struct ObservedTargets {
     /// Targets on which the release that is kept beside it answers with all of its instances.
     #[serde(default, skip_serializing_if = "TargetChunk::is_empty")]
     pub warm: TargetChunk,
-    /// Restarts of the present instances after their processes ended, by target. Most targets have none, and no entry.
+    /// Restarts of the present instances after their processes ended, by target. Most targets have
+    /// none, and no entry.
     pub restarts: BTreeMap<u32, u32>,
     /// Number of the requested restart that each report answers, if any: [`AssignedBy::Restart`].
     pub answered_restarts: ChunkValues<u64>,
@@ -40,7 +41,11 @@ pub struct ObservedTargets {
 
 impl ObservedTargets {
     /// Reads the record of a chunk, which is empty where no target has reported.
-    pub(crate) fn load<T: ReadTables>(tables: &T, chunk: u32, pipeline: &PipelineName) -> Result<Self, TablesError> {
+    pub(crate) fn load<T: ReadTables>(
+        tables: &T,
+        chunk: u32,
+        pipeline: &PipelineName,
+    ) -> Result<Self, TablesError> {
         Ok(tables.get(&observed_key(chunk, pipeline))?.unwrap_or_else(|| Self {
             chunk,
             pipeline: pipeline.clone(),
@@ -54,11 +59,13 @@ impl ObservedTargets {
         }))
     }
 
-    /// Replaces the report of `target`, which the chunk covers. Returns whether that changed anything.
+    /// Replaces the report of `target`, which the chunk covers. Returns whether that changed
+    /// anything.
     fn set(&mut self, target: u32, report: Option<&Report>) -> bool {
         let mut is_changed = self.settled.set(target, report.is_some_and(is_settled));
         is_changed |= self.serving.set(target, report.is_some_and(|report| report.serving));
-        is_changed |= self.failing.set(target, report.is_some_and(|report| report.progress.is_failing()));
+        is_changed |=
+            self.failing.set(target, report.is_some_and(|report| report.progress.is_failing()));
         is_changed |= self.warm.set(target, report.is_some_and(is_warm));
         is_changed |= self.releases.replace(target, report.map(|report| &report.release));
         let answered = match report.and_then(|report| report.assigned_by) {
@@ -66,9 +73,16 @@ impl ObservedTargets {
             _ => None,
         };
         is_changed |= self.answered_restarts.replace(target, answered.as_ref());
-        let restarts =
-            report.into_iter().flat_map(Report::staying).map(|instance| instance.restarts).fold(0, u32::saturating_add);
-        let before = if restarts == 0 { self.restarts.remove(&target) } else { self.restarts.insert(target, restarts) };
+        let restarts = report
+            .into_iter()
+            .flat_map(Report::staying)
+            .map(|instance| instance.restarts)
+            .fold(0, u32::saturating_add);
+        let before = if restarts == 0 {
+            self.restarts.remove(&target)
+        } else {
+            self.restarts.insert(target, restarts)
+        };
         is_changed || before.unwrap_or(0) != restarts
     }
 
@@ -78,7 +92,10 @@ impl ObservedTargets {
 }
 
 fn is_warm(report: &Report) -> bool {
-    let mut kept = report.staying().filter(|instance| Some(&instance.release) != report.release.as_ref()).peekable();
+    let mut kept = report
+        .staying()
+        .filter(|instance| Some(&instance.release) != report.release.as_ref())
+        .peekable();
     kept.peek().is_some() && kept.all(|instance| instance.state == InstanceState::Warm)
 }
 
@@ -104,12 +121,18 @@ pub(crate) struct ObservedBatch(BTreeMap<(PipelineName, u32), (ObservedTargets, 
 
 impl ObservedBatch {
     /// Replaces the last report of a target.
-    pub fn observe<T: ReadTables>(&mut self, tables: &T, observation: &Observation) -> Result<(), TablesError> {
+    pub fn observe<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        observation: &Observation,
+    ) -> Result<(), TablesError> {
         let Observation { target, report, .. } = observation;
         let chunk = chunk_of(*target);
         let (observed, is_changed) = match self.0.entry((report.pipeline.clone(), chunk)) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert((ObservedTargets::load(tables, chunk, &report.pipeline)?, false)),
+            Entry::Vacant(new) => {
+                new.insert((ObservedTargets::load(tables, chunk, &report.pipeline)?, false))
+            }
         };
         *is_changed |= observed.set(*target, Some(report));
         Ok(())
@@ -123,7 +146,11 @@ impl ObservedBatch {
 }
 
 /// Deletes the report of `target` from `observed`.
-pub(crate) fn forget<T: Tables>(tables: &mut T, mut observed: ObservedTargets, target: u32) -> Result<(), TablesError> {
+pub(crate) fn forget<T: Tables>(
+    tables: &mut T,
+    mut observed: ObservedTargets,
+    target: u32,
+) -> Result<(), TablesError> {
     observed.set(target, None);
     observed.store(tables)
 }
@@ -134,19 +161,28 @@ pub(crate) fn forget_pipeline<T: Tables>(
     targets: &RoaringBitmap,
     pipeline: &PipelineName,
 ) -> Result<(), TablesError> {
-    chunk_numbers(targets).try_for_each(|chunk| tables.delete::<ObservedTargets>(&observed_key(chunk, pipeline)))
+    chunk_numbers(targets)
+        .try_for_each(|chunk| tables.delete::<ObservedTargets>(&observed_key(chunk, pipeline)))
 }
 
 /// The pipelines that `target` has not stopped, by its last reports.
-pub(crate) fn running_on<T: ReadTables>(tables: &T, target: u32) -> Result<Vec<PipelineName>, TablesError> {
-    let in_chunk: Vec<ObservedTargets> = tables.scan(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?;
+pub(crate) fn running_on<T: ReadTables>(
+    tables: &T,
+    target: u32,
+) -> Result<Vec<PipelineName>, TablesError> {
+    let in_chunk: Vec<ObservedTargets> =
+        tables.scan(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?;
     let runs = |observed: &ObservedTargets| {
-        observed.releases.get(target).is_some_and(|release| release.is_some() || !observed.settled.contains(target))
+        observed
+            .releases
+            .get(target)
+            .is_some_and(|release| release.is_some() || !observed.settled.contains(target))
     };
     Ok(in_chunk.into_iter().filter(runs).map(|observed| observed.pipeline).collect())
 }
 
-/// Sets of targets by their last reports on one pipeline. Targets that never reported count as stopped.
+/// Sets of targets by their last reports on one pipeline. Targets that never reported count as
+/// stopped.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ObservedSets {
     /// Targets by [`Report::release`].
@@ -164,10 +200,17 @@ impl ObservedSets {
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn of<T: ReadTables>(tables: &T, pipeline: &PipelineName, targets: &RoaringBitmap) -> Result<Self, TablesError> {
+    pub fn of<T: ReadTables>(
+        tables: &T,
+        pipeline: &PipelineName,
+        targets: &RoaringBitmap,
+    ) -> Result<Self, TablesError> {
         let (mut all, mut silent) = (Self::default(), targets.clone());
         for chunk in chunk_numbers(targets) {
-            let Some(observed) = tables.get::<ObservedTargets>(&observed_key(chunk, pipeline))? else { continue };
+            let Some(observed) = tables.get::<ObservedTargets>(&observed_key(chunk, pipeline))?
+            else {
+                continue;
+            };
             all.settled |= observed.settled.bitmap(chunk) & targets;
             all.serving |= observed.serving.bitmap(chunk) & targets;
             all.warm |= observed.warm.bitmap(chunk) & targets;
@@ -184,6 +227,9 @@ impl ObservedSets {
 
     /// The targets that are healthy on `release`, or stopped where it is none.
     pub fn settled_on(&self, release: Option<&ReleaseId>) -> RoaringBitmap {
-        self.releases.get(&release.cloned()).map(|assigned| assigned & &self.settled).unwrap_or_default()
+        self.releases
+            .get(&release.cloned())
+            .map(|assigned| assigned & &self.settled)
+            .unwrap_or_default()
     }
 }

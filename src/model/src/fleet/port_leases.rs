@@ -1,5 +1,5 @@
-//! Leases of ports to the services of targets: a pair for each `auto` port, so that a new instance can start beside the old one. Computed for
-//! all targets of a chunk at once.
+//! Leases of ports to the services of targets: a pair for each `auto` port, so that a new instance
+//! can start beside the old one. Computed for all targets of a chunk at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +19,14 @@ use crate::{
     tables::{ReadTables, Record, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
 
-/// Leases each of `targets` a pair for each `auto` port of `release` that has none yet: the lowest free one of its range. Targets that
-/// cannot run the release are leased nothing: see [`without_ports`].
-pub(crate) fn lease<T: Tables>(tables: &mut T, targets: &RoaringBitmap, release: &Release) -> Result<(), TablesError> {
+/// Leases each of `targets` a pair for each `auto` port of `release` that has none yet: the lowest
+/// free one of its range. Targets that cannot run the release are leased nothing: see
+/// [`without_ports`].
+pub(crate) fn lease<T: Tables>(
+    tables: &mut T,
+    targets: &RoaringBitmap,
+    release: &Release,
+) -> Result<(), TablesError> {
     for (chunk, wanted) in chunks_of(targets) {
         Places::new(chunk, wanted).lease(tables, release)?;
     }
@@ -35,7 +40,8 @@ pub(crate) struct Unleased {
     pub without_ports: RoaringBitmap,
 }
 
-/// Like [`lease`], for those of `targets` that are not cordoned. Cordons and port ranges are in one record, which it reads once.
+/// Like [`lease`], for those of `targets` that are not cordoned. Cordons and port ranges are in one
+/// record, which it reads once.
 pub(crate) fn lease_uncordoned<T: Tables>(
     tables: &mut T,
     targets: &RoaringBitmap,
@@ -44,7 +50,9 @@ pub(crate) fn lease_uncordoned<T: Tables>(
     let mut unleased = Unleased::default();
     for (chunk, wanted) in chunks_of(targets) {
         let attributes: Option<TargetAttributes> = tables.get(&key(chunk))?;
-        let (cordoned, ranges) = attributes.map(|attributes| (attributes.cordoned, attributes.port_ranges)).unwrap_or_default();
+        let (cordoned, ranges) = attributes
+            .map(|attributes| (attributes.cordoned, attributes.port_ranges))
+            .unwrap_or_default();
         unleased.cordoned |= (wanted & cordoned).bitmap(chunk);
         let mut places = Places { ranges: Some(ranges), ..Places::new(chunk, wanted - cordoned) };
         unleased.without_ports |= places.lease(tables, release)?;
@@ -52,8 +60,13 @@ pub(crate) fn lease_uncordoned<T: Tables>(
     Ok(unleased)
 }
 
-/// Leases `targets` the ports of all `releases`. Rejects the first that one of them cannot run. Reads the leases of each chunk once.
-pub(crate) fn lease_all<T: Tables>(tables: &mut T, targets: &RoaringBitmap, releases: &[Release]) -> Result<(), RuleError> {
+/// Leases `targets` the ports of all `releases`. Rejects the first that one of them cannot run.
+/// Reads the leases of each chunk once.
+pub(crate) fn lease_all<T: Tables>(
+    tables: &mut T,
+    targets: &RoaringBitmap,
+    releases: &[Release],
+) -> Result<(), RuleError> {
     for (chunk, wanted) in chunks_of(targets) {
         let mut places = Places::new(chunk, wanted);
         for release in releases {
@@ -64,8 +77,8 @@ pub(crate) fn lease_all<T: Tables>(tables: &mut T, targets: &RoaringBitmap, rele
     Ok(())
 }
 
-/// Those of `targets` that cannot run `release`: their range is used up, or has a fixed port of the release, which another service might be
-/// leased.
+/// Those of `targets` that cannot run `release`: their range is used up, or has a fixed port of the
+/// release, which another service might be leased.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -76,36 +89,52 @@ pub fn without_ports<T: ReadTables>(
 ) -> Result<RoaringBitmap, TablesError> {
     let mut without = RoaringBitmap::new();
     for (chunk, wanted) in chunks_of(targets) {
-        without |= ChunkLeases::of(tables, &mut Places::new(chunk, wanted), release)?.without.bitmap(chunk);
+        without |= ChunkLeases::of(tables, &mut Places::new(chunk, wanted), release)?
+            .without
+            .bitmap(chunk);
     }
     Ok(without)
 }
 
 /// Rejects `release` with the reason of the first target of `without`, if any.
-pub(crate) fn refuse<T: ReadTables>(tables: &T, without: &RoaringBitmap, release: &Release) -> Result<(), RuleError> {
+pub(crate) fn refuse<T: ReadTables>(
+    tables: &T,
+    without: &RoaringBitmap,
+    release: &Release,
+) -> Result<(), RuleError> {
     let Some(index) = without.min() else { return Ok(()) };
     let Some(target) = tables.get::<Target>(&key(index))? else { return Ok(()) };
     let (PortRange { first, last }, target) = (target.info.ports, target.info.name);
     let fixed = ports(release).find_map(|(service, port, kind)| match kind {
-        Port::Fixed(number) if (first..=last).contains(number) => Some((service.clone(), port.clone(), *number)),
+        Port::Fixed(number) if (first..=last).contains(number) => {
+            Some((service.clone(), port.clone(), *number))
+        }
         _ => None,
     });
     Err(match fixed {
-        Some((service, port, number)) => Rejection::FixedPortInRange { service, port, number, target, first, last },
+        Some((service, port, number)) => {
+            Rejection::FixedPortInRange { service, port, number, target, first, last }
+        }
         None => Rejection::NoFreePorts { target, first, last },
     }
     .into())
 }
 
-/// Moves the leases of a target into its new range. Running instances keep their ports, and those that start from now on use the new ones.
-/// A pair for which the range has no place is freed.
-pub(crate) fn follow_range<T: Tables>(tables: &mut T, target: u32, range: PortRange) -> Result<(), TablesError> {
+/// Moves the leases of a target into its new range. Running instances keep their ports, and those
+/// that start from now on use the new ones. A pair for which the range has no place is freed.
+pub(crate) fn follow_range<T: Tables>(
+    tables: &mut T,
+    target: u32,
+    range: PortRange,
+) -> Result<(), TablesError> {
     let chunk = chunk_of(target);
     let (only, mut taken) = (TargetChunk::of(&[target].into(), chunk), Taken::default());
     let mut outside = Vec::new();
     for leases in tables.scan::<PortLeases>(&Scan::prefix(key(chunk)), SCAN_RECORDS_MAX)? {
         match leases.pair(target) {
-            Some([first, second]) if range.first <= first && second <= range.last => taken.add(first, only),
+            Some([first, second]) if range.first <= first && second <= range.last => {
+                taken.add(first, only)
+            }
             Some(_) => outside.push(leases),
             None => {}
         }
@@ -129,7 +158,9 @@ pub(crate) fn free<T: Tables>(
     (service, port): &(ServiceName, PortName),
 ) -> Result<(), TablesError> {
     for (chunk, targets) in chunks_of(targets) {
-        if let Some(leases) = tables.get::<PortLeases>(&lease_key(chunk, pipeline, service, port))? {
+        if let Some(leases) =
+            tables.get::<PortLeases>(&lease_key(chunk, pipeline, service, port))?
+        {
             take_from(tables, leases, targets)?;
         }
     }
@@ -137,9 +168,16 @@ pub(crate) fn free<T: Tables>(
 }
 
 /// Frees all pairs that `targets` lease for `pipeline`.
-pub(crate) fn free_all<T: Tables>(tables: &mut T, targets: &RoaringBitmap, pipeline: &PipelineName) -> Result<(), TablesError> {
+pub(crate) fn free_all<T: Tables>(
+    tables: &mut T,
+    targets: &RoaringBitmap,
+    pipeline: &PipelineName,
+) -> Result<(), TablesError> {
     for (chunk, targets) in chunks_of(targets) {
-        for leases in tables.scan::<PortLeases>(&Scan::prefix(key(chunk).then(pipeline.as_str())), SCAN_RECORDS_MAX)? {
+        for leases in tables.scan::<PortLeases>(
+            &Scan::prefix(key(chunk).then(pipeline.as_str())),
+            SCAN_RECORDS_MAX,
+        )? {
             take_from(tables, leases, targets)?;
         }
     }
@@ -147,7 +185,11 @@ pub(crate) fn free_all<T: Tables>(tables: &mut T, targets: &RoaringBitmap, pipel
 }
 
 /// Frees all pairs that `target` leases for other pipelines than `kept`.
-pub(crate) fn free_except<T: Tables>(tables: &mut T, target: u32, kept: &BTreeSet<PipelineName>) -> Result<(), TablesError> {
+pub(crate) fn free_except<T: Tables>(
+    tables: &mut T,
+    target: u32,
+    kept: &BTreeSet<PipelineName>,
+) -> Result<(), TablesError> {
     let chunk = chunk_of(target);
     let only = TargetChunk::of(&[target].into(), chunk);
     for leases in tables.scan::<PortLeases>(&Scan::prefix(key(chunk)), SCAN_RECORDS_MAX)? {
@@ -158,8 +200,13 @@ pub(crate) fn free_except<T: Tables>(tables: &mut T, target: u32, kept: &BTreeSe
     Ok(())
 }
 
-/// Frees the pairs of `targets` in `leases`. Writes nothing if they have none, since a write wakes the rollouts of the chunk.
-fn take_from<T: Tables>(tables: &mut T, mut leases: PortLeases, targets: TargetChunk) -> Result<(), TablesError> {
+/// Frees the pairs of `targets` in `leases`. Writes nothing if they have none, since a write wakes
+/// the rollouts of the chunk.
+fn take_from<T: Tables>(
+    tables: &mut T,
+    mut leases: PortLeases,
+    targets: TargetChunk,
+) -> Result<(), TablesError> {
     if (leases.first_ports.targets() & targets).is_empty() {
         return Ok(());
     }
@@ -168,7 +215,11 @@ fn take_from<T: Tables>(tables: &mut T, mut leases: PortLeases, targets: TargetC
 }
 
 fn put_or_delete<T: Tables>(tables: &mut T, leases: &PortLeases) -> Result<(), TablesError> {
-    if leases.first_ports.is_empty() { tables.delete::<PortLeases>(&leases.key()) } else { tables.put(leases) }
+    if leases.first_ports.is_empty() {
+        tables.delete::<PortLeases>(&leases.key())
+    } else {
+        tables.put(leases)
+    }
 }
 
 /// The first port of each pair in `range`.
@@ -176,14 +227,21 @@ fn first_ports(range: PortRange) -> impl Iterator<Item = u16> {
     (0..range.pairs()).map(move |pair| range.first + 2 * pair)
 }
 
-/// Chooses the port of a new instance: the first of the `numbers` leased to it that no instance on its target has. Instances of other services
-/// may have them from before the target was removed and joined again, and keep them for as long as they run. Where they have all that are
-/// left, the highest free port of the target's `range` is chosen: leases begin with the lowest. `own` are the ports that instances of the service
-/// have for the same purpose, `others` all others in use.
+/// Chooses the port of a new instance: the first of the `numbers` leased to it that no instance on
+/// its target has. Instances of other services may have them from before the target was removed and
+/// joined again, and keep them for as long as they run. Where they have all that are left, the
+/// highest free port of the target's `range` is chosen: leases begin with the lowest. `own` are the
+/// ports that instances of the service have for the same purpose, `others` all others in use.
 ///
-/// Returns `None` while the service has an instance for each of its numbers: one of them must end first. On a target without any free port
-/// the answer is one of `numbers`, so that the instance fails to start and says who has the port.
-pub fn free_port(numbers: &[u16], own: &BTreeSet<u16>, others: &BTreeSet<u16>, range: PortRange) -> Option<u16> {
+/// Returns `None` while the service has an instance for each of its numbers: one of them must end
+/// first. On a target without any free port the answer is one of `numbers`, so that the instance
+/// fails to start and says who has the port.
+pub fn free_port(
+    numbers: &[u16],
+    own: &BTreeSet<u16>,
+    others: &BTreeSet<u16>,
+    range: PortRange,
+) -> Option<u16> {
     if own.len() >= numbers.len() {
         return None;
     }
@@ -195,7 +253,9 @@ pub fn free_port(numbers: &[u16], own: &BTreeSet<u16>, others: &BTreeSet<u16>, r
 
 fn ports(release: &Release) -> impl Iterator<Item = (&ServiceName, &PortName, &Port)> {
     let services = release.file.service.iter();
-    services.flat_map(|(service, settings)| settings.ports.iter().map(move |(port, kind)| (service, port, kind)))
+    services.flat_map(|(service, settings)| {
+        settings.ports.iter().map(move |(port, kind)| (service, port, kind))
+    })
 }
 
 /// The `auto` ports of `release`.
@@ -204,7 +264,8 @@ pub fn auto_ports(release: &Release) -> BTreeSet<(ServiceName, PortName)> {
     auto.map(|(service, port, _)| (service.clone(), port.clone())).collect()
 }
 
-/// Where targets of one chunk may be leased ports. Read when it is first needed, for as many releases as follow.
+/// Where targets of one chunk may be leased ports. Read when it is first needed, for as many
+/// releases as follow.
 struct Places {
     chunk: u32,
     /// The targets that are leased ports.
@@ -219,14 +280,21 @@ impl Places {
     }
 
     /// Leases the wanted targets the ports of `release`, and returns those that cannot run it.
-    fn lease<T: Tables>(&mut self, tables: &mut T, release: &Release) -> Result<RoaringBitmap, TablesError> {
+    fn lease<T: Tables>(
+        &mut self,
+        tables: &mut T,
+        release: &Release,
+    ) -> Result<RoaringBitmap, TablesError> {
         let leased = ChunkLeases::of(tables, self, release)?;
         leased.changed.iter().try_for_each(|leases| tables.put(leases))?;
         Ok(leased.without.bitmap(self.chunk))
     }
 
     /// The port range of each target.
-    fn ranges<T: ReadTables>(&mut self, tables: &T) -> Result<&ChunkValues<PortRange>, TablesError> {
+    fn ranges<T: ReadTables>(
+        &mut self,
+        tables: &T,
+    ) -> Result<&ChunkValues<PortRange>, TablesError> {
         if self.ranges.is_none() {
             let attributes: Option<TargetAttributes> = tables.get(&key(self.chunk))?;
             self.ranges = attributes.map(|attributes| attributes.port_ranges);
@@ -238,8 +306,13 @@ impl Places {
     fn taken<T: ReadTables>(&mut self, tables: &T) -> Result<&mut Taken, TablesError> {
         if self.taken.is_none() {
             let mut taken = Taken::default();
-            for leases in tables.scan::<PortLeases>(&Scan::prefix(key(self.chunk)), SCAN_RECORDS_MAX)? {
-                leases.first_ports.iter().for_each(|(first, targets)| taken.add(*first, *targets & self.wanted));
+            for leases in
+                tables.scan::<PortLeases>(&Scan::prefix(key(self.chunk)), SCAN_RECORDS_MAX)?
+            {
+                leases
+                    .first_ports
+                    .iter()
+                    .for_each(|(first, targets)| taken.add(*first, *targets & self.wanted));
             }
             self.taken = Some(taken);
         }
@@ -257,7 +330,11 @@ struct ChunkLeases {
 }
 
 impl ChunkLeases {
-    fn of<T: ReadTables>(tables: &T, places: &mut Places, release: &Release) -> Result<Self, TablesError> {
+    fn of<T: ReadTables>(
+        tables: &T,
+        places: &mut Places,
+        release: &Release,
+    ) -> Result<Self, TablesError> {
         let (chunk, wanted) = (places.chunk, places.wanted);
         let own = own_leases(tables, chunk, release)?;
         let has_all = own.iter().all(|leases| (wanted - leases.first_ports.targets()).is_empty());
@@ -269,7 +346,8 @@ impl ChunkLeases {
         }
         let ranges = places.ranges(tables)?.clone();
         let refused = ranges.iter().filter(|(range, _)| fixed(range));
-        let without = refused.fold(TargetChunk::default(), |all, (_, targets)| all | (wanted & *targets));
+        let without =
+            refused.fold(TargetChunk::default(), |all, (_, targets)| all | (wanted & *targets));
         if has_all {
             return Ok(Self { changed: Vec::new(), without });
         }
@@ -278,19 +356,29 @@ impl ChunkLeases {
 }
 
 /// The leases in `chunk` of each `auto` port of `release`.
-fn own_leases<T: ReadTables>(tables: &T, chunk: u32, release: &Release) -> Result<Vec<PortLeases>, TablesError> {
+fn own_leases<T: ReadTables>(
+    tables: &T,
+    chunk: u32,
+    release: &Release,
+) -> Result<Vec<PortLeases>, TablesError> {
     let pipeline = &release.id.pipeline;
     let mut own = Vec::new();
     for (service, port) in auto_ports(release) {
         let kept: Option<PortLeases> = tables.get(&lease_key(chunk, pipeline, &service, &port))?;
-        let none = || PortLeases { chunk, pipeline: pipeline.clone(), service, port, first_ports: ChunkValues::default() };
+        let none = || PortLeases {
+            chunk,
+            pipeline: pipeline.clone(),
+            service,
+            port,
+            first_ports: ChunkValues::default(),
+        };
         own.push(kept.unwrap_or_else(none));
     }
     Ok(own)
 }
 
-/// Chooses the lowest free pair for each target of `wanted` that has none in one of `own`. Targets `without` a pair for one port are leased
-/// none for the others.
+/// Chooses the lowest free pair for each target of `wanted` that has none in one of `own`. Targets
+/// `without` a pair for one port are leased none for the others.
 fn choose(
     mut own: Vec<PortLeases>,
     ranges: &ChunkValues<PortRange>,
@@ -323,7 +411,11 @@ fn choose(
             changed.insert(place);
         }
     }
-    let changed = own.into_iter().enumerate().filter(|(place, _)| changed.contains(place)).map(|(_, leases)| leases);
+    let changed = own
+        .into_iter()
+        .enumerate()
+        .filter(|(place, _)| changed.contains(place))
+        .map(|(_, leases)| leases);
     ChunkLeases { changed: changed.collect(), without }
 }
 
@@ -338,7 +430,8 @@ impl Taken {
         }
     }
 
-    /// The targets on which the pair at `first` is not free. A pair of an earlier range may overlap with either port.
+    /// The targets on which the pair at `first` is not free. A pair of an earlier range may overlap
+    /// with either port.
     fn around(&self, first: u16) -> TargetChunk {
         let overlapping = self.0.range(first.saturating_sub(1)..=first.saturating_add(1));
         overlapping.fold(TargetChunk::default(), |all, (_, targets)| all | *targets)
@@ -353,15 +446,28 @@ mod tests {
     fn new_instance_takes_the_port_that_no_other_has() {
         let range = PortRange { first: 20_000, last: 20_005 };
         let choose = |own: &[u16], others: &[u16]| {
-            free_port(&[20_000, 20_001], &own.iter().copied().collect(), &others.iter().copied().collect(), range)
+            free_port(
+                &[20_000, 20_001],
+                &own.iter().copied().collect(),
+                &others.iter().copied().collect(),
+                range,
+            )
         };
         assert_eq!(choose(&[], &[]), Some(20_000));
         assert_eq!(choose(&[20_000], &[20_002]), Some(20_001));
         assert_eq!(choose(&[], &[20_000]), Some(20_001), "another service has it from before");
-        assert_eq!(choose(&[20_001], &[20_000]), Some(20_005), "between them they have all that it is leased");
+        assert_eq!(
+            choose(&[20_001], &[20_000]),
+            Some(20_005),
+            "between them they have all that it is leased"
+        );
         assert_eq!(choose(&[20_001], &[20_000, 20_005]), Some(20_004));
         assert_eq!(choose(&[20_000, 20_001], &[]), None, "one of its own leaves first");
         assert_eq!(choose(&[20_001, 20_005], &[20_000]), None);
-        assert_eq!(choose(&[20_001], &[20_000, 20_002, 20_003, 20_004, 20_005]), Some(20_000), "it says who has the port");
+        assert_eq!(
+            choose(&[20_001], &[20_000, 20_002, 20_003, 20_004, 20_005]),
+            Some(20_000),
+            "it says who has the port"
+        );
     }
 }

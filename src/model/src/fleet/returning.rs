@@ -11,11 +11,13 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// An agent of whose last reports state does not have all. It may have been started again, or its machine may have been, so that what state
-/// has of it is no evidence of anybody's health: no gate may pass by it, and no deadline be missed.
+/// An agent of whose last reports state does not have all. It may have been started again, or its
+/// machine may have been, so that what state has of it is no evidence of anybody's health: no gate
+/// may pass by it, and no deadline be missed.
 #[derive(Debug, Clone, Default)]
 pub struct ReturningAgent {
-    /// The message with which state has everything that the agent could report when it returned; 0 where it could report nothing.
+    /// The message with which state has everything that the agent could report when it returned; 0
+    /// where it could report nothing.
     awaited: u64,
     /// The last message that it has sent since.
     last: u64,
@@ -35,8 +37,9 @@ impl ReturningAgent {
         self.reported.extend(reports.iter().map(|report| report.pipeline.clone()));
     }
 
-    /// The message that must be applied before its reports count; None while it has not sent that. `pipelines` are those that its target should
-    /// run, and those whose rollouts wait for its answer: an agent reports on each of them, and may know no others.
+    /// The message that must be applied before its reports count; None while it has not sent that.
+    /// `pipelines` are those that its target should run, and those whose rollouts wait for its
+    /// answer: an agent reports on each of them, and may know no others.
     pub fn sufficient(&self, pipelines: &BTreeSet<PipelineName>) -> Option<u64> {
         (self.last >= self.awaited && pipelines.is_subset(&self.reported)).then_some(self.last)
     }
@@ -46,15 +49,24 @@ impl ReturningAgent {
         &self.reported
     }
 
-    /// Reports that say "stopped" of what only an earlier agent of `target` has reported, for a server to record once [`Self::sufficient`] is
-    /// some. A machine that replaced another never hears of pipelines that it should not run. Gateways would go on routing to their ports,
+    /// Reports that say "stopped" of what only an earlier agent of `target` has reported, for a
+    /// server to record once [`Self::sufficient`] is some. A machine that replaced another never
+    /// hears of pipelines that it should not run. Gateways would go on routing to their ports,
     /// which other services may get. Reads a record for each pipeline in the target's chunk.
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn missing_reports<T: ReadTables>(&self, tables: &T, target: u32, agent: &AgentId) -> Result<Vec<Report>, TablesError> {
+    pub fn missing_reports<T: ReadTables>(
+        &self,
+        tables: &T,
+        target: u32,
+        agent: &AgentId,
+    ) -> Result<Vec<Report>, TablesError> {
         let mut reports = Vec::new();
-        for pipeline in running_on(tables, target)?.into_iter().filter(|pipeline| !self.reported.contains(pipeline)) {
+        for pipeline in running_on(tables, target)?
+            .into_iter()
+            .filter(|pipeline| !self.reported.contains(pipeline))
+        {
             let known: Option<Observation> = tables.get(&observation_key(&pipeline, target))?;
             if known.is_some_and(|known| known.origin.agent != *agent) {
                 let (progress, instances) = (Progress::Stopped, Vec::new());
@@ -81,28 +93,49 @@ mod tests {
 
     fn report(pipeline: &str) -> Report {
         let (pipeline, progress) = (pipeline.parse().unwrap(), Progress::Starting);
-        Report { pipeline, release: None, assigned_by: None, progress, serving: true, instances: Vec::new(), failure: None }
+        Report {
+            pipeline,
+            release: None,
+            assigned_by: None,
+            progress,
+            serving: true,
+            instances: Vec::new(),
+            failure: None,
+        }
     }
 
     #[test]
     fn restarted_agent_counts_once_it_has_reported_on_all_that_its_target_should_run() {
-        let (mut agent, both) = (ReturningAgent::new(0), ["blog", "shop"].map(|name| name.parse().unwrap()).into());
+        let (mut agent, both) =
+            (ReturningAgent::new(0), ["blog", "shop"].map(|name| name.parse().unwrap()).into());
         assert_eq!(agent.sufficient(&BTreeSet::new()), Some(0), "there is nothing to report");
         agent.report(1, &[report("shop")]);
         assert_eq!(agent.sufficient(&both), None);
         agent.report(2, &[report("blog"), report("cron")]);
         assert_eq!(agent.sufficient(&both), Some(2));
-        assert_eq!(Vec::from_iter(agent.reported().iter().map(PipelineName::as_str)), ["blog", "cron", "shop"]);
+        assert_eq!(
+            Vec::from_iter(agent.reported().iter().map(PipelineName::as_str)),
+            ["blog", "cron", "shop"]
+        );
     }
 
     #[test]
     fn what_only_an_earlier_agent_reported_has_stopped() {
         let (mut world, file) = World::with_fleet(1, FILE);
         world.deployed(1, &file);
-        let missing = |agent: &ReturningAgent, id: &str| agent.missing_reports(&world.tables, 0, &AgentId(id.into())).unwrap();
+        let missing = |agent: &ReturningAgent, id: &str| {
+            agent.missing_reports(&world.tables, 0, &AgentId(id.into())).unwrap()
+        };
         let mut agent = ReturningAgent::new(0);
-        assert_eq!(missing(&agent, "new"), [Report { progress: Progress::Stopped, serving: false, ..report("shop") }]);
-        assert_eq!(missing(&agent, "agent-0"), [], "it will say itself what has become of its instances");
+        assert_eq!(
+            missing(&agent, "new"),
+            [Report { progress: Progress::Stopped, serving: false, ..report("shop") }]
+        );
+        assert_eq!(
+            missing(&agent, "agent-0"),
+            [],
+            "it will say itself what has become of its instances"
+        );
         agent.report(1, &[report("shop")]);
         assert_eq!(missing(&agent, "new"), []);
     }

@@ -10,8 +10,12 @@ use crate::{
     tables::{ReadTables, Scan, TablesError},
 };
 
-/// The targets for which [`Target::is_selected_by`] holds. Reads one record for each label of `selector` and chunk in which it occurs.
-pub(crate) fn selected<T: ReadTables>(tables: &T, selector: &BTreeMap<String, String>) -> Result<RoaringBitmap, TablesError> {
+/// The targets for which [`Target::is_selected_by`] holds. Reads one record for each label of
+/// `selector` and chunk in which it occurs.
+pub(crate) fn selected<T: ReadTables>(
+    tables: &T,
+    selector: &BTreeMap<String, String>,
+) -> Result<RoaringBitmap, TablesError> {
     if !Cluster::load(tables)?.has_label_index {
         return scan_targets(tables, selector);
     }
@@ -25,8 +29,13 @@ pub(crate) fn selected<T: ReadTables>(tables: &T, selector: &BTreeMap<String, St
     Ok(selected)
 }
 
-fn scan_targets<T: ReadTables>(tables: &T, selector: &BTreeMap<String, String>) -> Result<RoaringBitmap, TablesError> {
+fn scan_targets<T: ReadTables>(
+    tables: &T,
+    selector: &BTreeMap<String, String>,
+) -> Result<RoaringBitmap, TablesError> {
     let mut selected = RoaringBitmap::new();
-    tables.for_each(Scan::all(), |target: Target| selected.extend(target.is_selected_by(selector).then_some(target.index)))?;
+    tables.for_each(Scan::all(), |target: Target| {
+        selected.extend(target.is_selected_by(selector).then_some(target.index))
+    })?;
     Ok(selected)
 }

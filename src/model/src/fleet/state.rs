@@ -20,13 +20,15 @@ use crate::{
     units::{Amount, Millis, Timestamp},
 };
 
-/// Time after the end of its session, or of its server, at which a target is declared lost. Gates wait for it until then.
+/// Time after the end of its session, or of its server, at which a target is declared lost. Gates
+/// wait for it until then.
 pub const TARGET_GRACE: Millis = Millis::from_secs(60);
 
 /// The most labels of a target or of a selector.
 pub const LABELS_MAX: usize = 32;
 
-/// The label of a regional cache, whose value is `true`. Like every label, it must be granted by the agent's token.
+/// The label of a regional cache, whose value is `true`. Like every label, it must be granted by
+/// the agent's token.
 pub const CACHE_LABEL: &str = "swell.cache";
 
 /// Whether a target with these labels is a regional cache.
@@ -97,7 +99,8 @@ pub struct Target {
     /// Whether it belongs to no environment, whatever its labels. A drained target is cordoned too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_drained: bool,
-    /// Whether another target took its address while it was lost. Its reports are ignored until it has joined again.
+    /// Whether another target took its address while it was lost. Its reports are ignored until it
+    /// has joined again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_displaced: bool,
     /// Time at which it first joined.
@@ -109,7 +112,8 @@ pub struct Target {
 impl Target {
     /// Whether an environment with `selector` has it.
     pub(crate) fn is_selected_by(&self, selector: &BTreeMap<String, String>) -> bool {
-        !self.is_drained && selector.iter().all(|(name, value)| self.info.labels.get(name) == Some(value))
+        !self.is_drained
+            && selector.iter().all(|(name, value)| self.info.labels.get(name) == Some(value))
     }
 }
 
@@ -141,7 +145,8 @@ impl Record for TargetByName {
     }
 }
 
-/// Index of targets by address. Several may share one, such as containers of a host, if their port ranges do not overlap.
+/// Index of targets by address. Several may share one, such as containers of a host, if their port
+/// ranges do not overlap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetByAddress {
     pub address: IpAddr,
@@ -156,7 +161,8 @@ impl Record for TargetByAddress {
     }
 }
 
-/// The lost targets of one chunk: the leader declares them lost after [`TARGET_GRACE`], until their agents connect again.
+/// The lost targets of one chunk: the leader declares them lost after [`TARGET_GRACE`], until their
+/// agents connect again.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LostTargets {
     pub chunk: u32,
@@ -194,8 +200,8 @@ impl ChunkRecord for LostTargets {
     }
 }
 
-/// A gateway that has a session with some server, or had one lately. It is registered before it is sent routes, so that every server
-/// waits for it, whatever becomes of the one that sent them.
+/// A gateway that has a session with some server, or had one lately. It is registered before it is
+/// sent routes, so that every server waits for it, whatever becomes of the one that sent them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisteredGateway {
     pub id: GatewayId,
@@ -219,8 +225,8 @@ impl Record for RegisteredGateway {
     }
 }
 
-/// The targets of one chunk whose agents are connected to one server. Sorted by chunk and then by server, so that the presence of some
-/// targets is read without the others.
+/// The targets of one chunk whose agents are connected to one server. Sorted by chunk and then by
+/// server, so that the presence of some targets is read without the others.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Presence {
     pub chunk: u32,
@@ -274,7 +280,8 @@ pub struct PolicyLimits {
     pub min_bake: Option<Millis>,
     /// The most targets of the first wave.
     pub max_first_wave: Option<Amount>,
-    /// Whether a bake with too few requests to judge pauses the rollout, and `mode = "shadow"` is ignored.
+    /// Whether a bake with too few requests to judge pauses the rollout, and `mode = "shadow"` is
+    /// ignored.
     pub pause_inconclusive: bool,
     pub protection: Protection,
     pub freeze_windows: Vec<FreezeWindow>,
@@ -302,8 +309,8 @@ pub struct Environment {
     pub frozen: Option<Freeze>,
     pub policy: PolicyLimits,
     pub created_at: Timestamp,
-    /// The log index of its last change: its ETag. A change of its members, or of a member's cordon, region or zone, counts as one, since
-    /// plans depend on them.
+    /// The log index of its last change: its ETag. A change of its members, or of a member's
+    /// cordon, region or zone, counts as one, since plans depend on them.
     pub revision: u64,
 }
 
@@ -357,7 +364,8 @@ impl Record for Environment {
     }
 }
 
-/// Leases of the targets of one chunk for one `auto` port of a service: two ports each, so that a new instance can start beside the old one.
+/// Leases of the targets of one chunk for one `auto` port of a service: two ports each, so that a
+/// new instance can start beside the old one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortLeases {
     pub chunk: u32,
@@ -389,6 +397,11 @@ impl Record for PortLeases {
 }
 
 /// The key of the leases of a chunk for a port of a service.
-pub fn lease_key(chunk: u32, pipeline: &PipelineName, service: &ServiceName, port: &PortName) -> Key {
+pub fn lease_key(
+    chunk: u32,
+    pipeline: &PipelineName,
+    service: &ServiceName,
+    port: &PortName,
+) -> Key {
     key(chunk).then(pipeline.as_str()).then(service.as_str()).then(port.as_str())
 }

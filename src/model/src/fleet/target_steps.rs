@@ -1,4 +1,5 @@
-//! Steps that the commands on targets share: membership of environments, ports, reports, and the set of lost targets. Decides nothing.
+//! Steps that the commands on targets share: membership of environments, ports, reports, and the
+//! set of lost targets. Decides nothing.
 
 use roaring::RoaringBitmap;
 
@@ -6,14 +7,17 @@ use crate::{
     apply::context::Context,
     event::{DataKey, EventKind, Subject},
     fleet::{
-        self, Environment, EnvironmentMembers, LostTargets, ObservedTargets, Target, TargetByAddress,
+        self, Environment, EnvironmentMembers, LostTargets, ObservedTargets, Target,
+        TargetByAddress,
         chunk::{ChunkRecord, TargetChunk, change_set, chunk_numbers, chunk_of},
         observation::{Observation, observation_key},
         observed, port_leases,
     },
     ids::EnvironmentName,
     rejection::RuleError,
-    rollout::{Deployment, Rollout, TargetSample, assignment::possible_releases, deployed::deployments_in},
+    rollout::{
+        Deployment, Rollout, TargetSample, assignment::possible_releases, deployed::deployments_in,
+    },
     tables::{SCAN_RECORDS_MAX, Scan, Tables, key},
 };
 
@@ -26,8 +30,12 @@ pub(super) fn change_lost<T: Tables>(
     let (mut newly_lost, mut returned) = (RoaringBitmap::new(), RoaringBitmap::new());
     for chunk in chunk_numbers(&(lost | found)) {
         let known = context.tables.get(&key(chunk))?;
-        let mut record = known.unwrap_or_else(|| LostTargets::new(&(), chunk, TargetChunk::default()));
-        let (before, after) = (record.targets, (record.targets | TargetChunk::of(lost, chunk)) - TargetChunk::of(found, chunk));
+        let mut record =
+            known.unwrap_or_else(|| LostTargets::new(&(), chunk, TargetChunk::default()));
+        let (before, after) = (
+            record.targets,
+            (record.targets | TargetChunk::of(lost, chunk)) - TargetChunk::of(found, chunk),
+        );
         if before == after {
             continue;
         }
@@ -35,7 +43,11 @@ pub(super) fn change_lost<T: Tables>(
         record.targets = after;
         record.since.retain(|target, _| after.contains(*target));
         record.since.extend(added.iter().map(|target| (target, context.at)));
-        if after.is_empty() { context.tables.delete::<LostTargets>(&key(chunk)) } else { context.tables.put(&record) }?;
+        if after.is_empty() {
+            context.tables.delete::<LostTargets>(&key(chunk))
+        } else {
+            context.tables.put(&record)
+        }?;
         newly_lost |= added;
         returned |= (before - after).bitmap(chunk);
     }
@@ -52,8 +64,14 @@ pub(super) fn change_lost<T: Tables>(
     Ok(())
 }
 
-pub(super) fn forget_reports<T: Tables>(context: &mut Context<'_, T>, target: u32) -> Result<(), RuleError> {
-    for observed in context.tables.scan::<ObservedTargets>(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)? {
+pub(super) fn forget_reports<T: Tables>(
+    context: &mut Context<'_, T>,
+    target: u32,
+) -> Result<(), RuleError> {
+    for observed in context
+        .tables
+        .scan::<ObservedTargets>(&Scan::prefix(key(chunk_of(target))), SCAN_RECORDS_MAX)?
+    {
         if observed.releases.get(target).is_some() {
             context.tables.delete::<Observation>(&observation_key(&observed.pipeline, target))?;
             observed::forget(context.tables, observed, target)?;
@@ -68,7 +86,10 @@ pub(super) fn stop_retaining<T: Tables>(
     environment: &EnvironmentName,
     target: u32,
 ) -> Result<(), RuleError> {
-    for mut deployment in context.tables.scan::<Deployment>(&Scan::prefix(key(environment.as_str())), SCAN_RECORDS_MAX)? {
+    for mut deployment in context
+        .tables
+        .scan::<Deployment>(&Scan::prefix(key(environment.as_str())), SCAN_RECORDS_MAX)?
+    {
         if deployment.stop_retaining(target) {
             context.put_deployment(&mut deployment)?;
         }
@@ -88,15 +109,21 @@ pub(super) fn set_member<T: Tables>(
         let (only, none) = (RoaringBitmap::from([target]), RoaringBitmap::new());
         let (added, removed) = if is_member { (&only, &none) } else { (&none, &only) };
         change_set::<EnvironmentMembers, _>(context.tables, &environment.name, added, removed)?;
-        environment.target_count =
-            if is_member { environment.target_count + 1 } else { environment.target_count.saturating_sub(1) };
+        environment.target_count = if is_member {
+            environment.target_count + 1
+        } else {
+            environment.target_count.saturating_sub(1)
+        };
         touch(context, environment)?;
     }
     Ok(was_member)
 }
 
 /// Raises the environment's revision, so that plans which depend on its members are out of date.
-pub(super) fn touch<T: Tables>(context: &mut Context<'_, T>, environment: &mut Environment) -> Result<(), RuleError> {
+pub(super) fn touch<T: Tables>(
+    context: &mut Context<'_, T>,
+    environment: &mut Environment,
+) -> Result<(), RuleError> {
     environment.revision = context.index;
     context.tables.put(environment)?;
     Ok(())
@@ -113,7 +140,8 @@ pub(super) fn lease_ports<T: Tables>(
     for environment in environments {
         for deployment in deployments_in(context.tables, environment)? {
             let head = deployment.rollout.map(|id| context.rollout_head(id)).transpose()?;
-            let rollout = head.map(|head| Rollout::with_chunks(context.tables, head, &chunks)).transpose()?;
+            let rollout =
+                head.map(|head| Rollout::with_chunks(context.tables, head, &chunks)).transpose()?;
             for release in possible_releases(&deployment, rollout.as_ref(), target) {
                 releases.push(context.release(&release)?);
             }

@@ -28,37 +28,66 @@ use crate::{
 /// The name under which join tokens are listed.
 const JOIN_TOKEN_NAME: &str = "join";
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &IdentityAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &IdentityAction,
+) -> Result<Subject, RuleError> {
     if let Some(own) = context.origin.and_then(|origin| origin.token) {
         unrevoked(context, own)?;
     }
     match action {
-        IdentityAction::SetAuthority { authority, why } => set_authority(context, authority, why.as_ref()),
+        IdentityAction::SetAuthority { authority, why } => {
+            set_authority(context, authority, why.as_ref())
+        }
         IdentityAction::SetServerKey { server, key } => set_server_key(context, *server, *key),
         IdentityAction::CreateJoinToken { hash, role, terms, lifetime, why } => {
             check_terms(*role, terms)?;
-            let credential = Credential::Join { terms: terms.clone(), authority: Authority::present_number(context.tables)? };
-            create(context, *hash, &Grant::new(*role, JOIN_TOKEN_NAME), credential, *lifetime, why.as_ref())
+            let credential = Credential::Join {
+                terms: terms.clone(),
+                authority: Authority::present_number(context.tables)?,
+            };
+            create(
+                context,
+                *hash,
+                &Grant::new(*role, JOIN_TOKEN_NAME),
+                credential,
+                *lifetime,
+                why.as_ref(),
+            )
         }
         IdentityAction::Join { token, key, applicant, peer } => {
             let mut token = unrevoked(context, *token)?;
             let join = Join { token: &token, key: *key, applicant, peer: *peer };
-            let subject = match join.check(context.tables, context.wall, context.cluster.clock.uptime)? {
-                None => return Ok(Subject::Cluster),
-                Some(Joiner::Machine(grant)) => {
-                    if let (Role::Runner, Ok(name), Credential::Join { terms, .. }) =
-                        (grant.role, grant.name.parse(), &token.credential)
-                    {
-                        let is_once = matches!(**applicant, Applicant::Runner { once: true, .. });
-                        runner_apply::join(context, name, terms, is_once.then(|| TokenId::of(key)))?;
+            let subject =
+                match join.check(context.tables, context.wall, context.cluster.clock.uptime)? {
+                    None => return Ok(Subject::Cluster),
+                    Some(Joiner::Machine(grant)) => {
+                        if let (Role::Runner, Ok(name), Credential::Join { terms, .. }) =
+                            (grant.role, grant.name.parse(), &token.credential)
+                        {
+                            let is_once =
+                                matches!(**applicant, Applicant::Runner { once: true, .. });
+                            runner_apply::join(
+                                context,
+                                name,
+                                terms,
+                                is_once.then(|| TokenId::of(key)),
+                            )?;
+                        }
+                        create(
+                            context,
+                            *key,
+                            &grant,
+                            Credential::Key,
+                            certificate_lifetime(grant.role),
+                            None,
+                        )?
                     }
-                    create(context, *key, &grant, Credential::Key, certificate_lifetime(grant.role), None)?
-                }
-                Some(Joiner::Server(info)) => {
-                    let server = admit(context, info)?;
-                    set_server_key(context, server, *key)?
-                }
-            };
+                    Some(Joiner::Server(info)) => {
+                        let server = admit(context, info)?;
+                        set_server_key(context, server, *key)?
+                    }
+                };
             if let Credential::Join { terms, .. } = &mut token.credential {
                 terms.uses_left = terms.uses_left.saturating_sub(1);
             }
@@ -89,22 +118,37 @@ fn set_authority<T: Tables>(
     if authority.number != before.as_ref().map_or(1, |before| before.number + 1) {
         return Err(IdentityRejection::AuthorityChanged.into());
     }
-    let mut replaced_at = before.map(|before| [vec![uptime], before.replaced_at].concat()).unwrap_or_default();
+    let mut replaced_at =
+        before.map(|before| [vec![uptime], before.replaced_at].concat()).unwrap_or_default();
     if let Some(dropped) = replaced_at.get(AUTHORITIES_KEPT - 1) {
         let needed_until = dropped.0 + certificate_lifetime(Role::Agent).0 + RENEWAL_GRACE.0;
         if uptime.0 < needed_until {
-            return Err(IdentityRejection::RotatedTooOften { wait: Millis(needed_until - uptime.0) }.into());
+            return Err(IdentityRejection::RotatedTooOften {
+                wait: Millis(needed_until - uptime.0),
+            }
+            .into());
         }
         replaced_at.pop();
     }
     context.tables.put(&Authority { replaced_at, created_at: context.at, ..authority.clone() })?;
-    context.event(Subject::Cluster, EventKind::ClusterCaCreated).moved(authority.number - 1, authority.number).why_given(why);
+    context
+        .event(Subject::Cluster, EventKind::ClusterCaCreated)
+        .moved(authority.number - 1, authority.number)
+        .why_given(why);
     Ok(Subject::Cluster)
 }
 
-fn set_server_key<T: Tables>(context: &mut Context<'_, T>, server: u64, key: Digest) -> Result<Subject, RuleError> {
+fn set_server_key<T: Tables>(
+    context: &mut Context<'_, T>,
+    server: u64,
+    key: Digest,
+) -> Result<Subject, RuleError> {
     let mut servers = Servers::load(context.tables)?;
-    servers.members.get_mut(&server).ok_or_else(|| ServerRejection::Unknown(server.to_string()))?.key = Some(key);
+    servers
+        .members
+        .get_mut(&server)
+        .ok_or_else(|| ServerRejection::Unknown(server.to_string()))?
+        .key = Some(key);
     context.tables.put(&servers)?;
     Ok(Subject::Cluster)
 }
@@ -112,13 +156,22 @@ fn set_server_key<T: Tables>(context: &mut Context<'_, T>, server: u64, key: Dig
 fn check_terms(role: Role, terms: &JoinTerms) -> Result<(), RuleError> {
     let JoinTerms { uses_left, regions, zones, labels, addresses, environments } = terms;
     if !Role::JOINING.contains(&role) {
-        return Err(invalid("role", "only servers, agents, runners and gateways join; `swell token create` is for people"));
+        return Err(invalid(
+            "role",
+            "only servers, agents, runners and gateways join; `swell token create` is for people",
+        ));
     }
     if *uses_left == 0 {
         return Err(invalid("uses", "there must be one at least"));
     }
-    if environments.as_ref().is_some_and(|listed| role != Role::Gateway || !(1..=LISTED_MAX).contains(&listed.len())) {
-        return Err(invalid("environments", format!("only tokens of gateways name them, between 1 and {LISTED_MAX}")));
+    if environments
+        .as_ref()
+        .is_some_and(|listed| role != Role::Gateway || !(1..=LISTED_MAX).contains(&listed.len()))
+    {
+        return Err(invalid(
+            "environments",
+            format!("only tokens of gateways name them, between 1 and {LISTED_MAX}"),
+        ));
     }
     let mut counts = vec![regions.len(), zones.len(), addresses.len()];
     if role == Role::Runner {

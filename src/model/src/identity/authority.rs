@@ -1,4 +1,5 @@
-//! The record of the cluster's certificate authority (CA). Knows nothing of what its certificates and its sealed key contain.
+//! The record of the cluster's certificate authority (CA). Knows nothing of what its certificates
+//! and its sealed key contain.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,8 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// Number of CAs, the present one included, of which a machine must trust one to find its way back. Verifiers bound chains.
+/// Number of CAs, the present one included, of which a machine must trust one to find its way back.
+/// Verifiers bound chains.
 pub const AUTHORITIES_KEPT: usize = 6;
 
 /// The CA that signs, of which there is one.
@@ -20,13 +22,15 @@ pub struct Authority {
     pub hash: Digest,
     /// Its self-signed certificate, as PEM.
     pub root: String,
-    /// Certificates of this CA and of former ones as PEM, each signed by the next. At most [`AUTHORITIES_KEPT`].
+    /// Certificates of this CA and of former ones as PEM, each signed by the next. At most
+    /// [`AUTHORITIES_KEPT`].
     pub chain: Vec<String>,
     /// Its private key, encrypted with the seal key.
     pub sealed_key: Vec<u8>,
     /// By the cluster's clock once it is applied, as the times of backups are.
     pub created_at: Timestamp,
-    /// Uptimes of the cluster at which the former CAs of `chain` were replaced, in its order. Set when this one is applied.
+    /// Uptimes of the cluster at which the former CAs of `chain` were replaced, in its order. Set
+    /// when this one is applied.
     pub replaced_at: Vec<Millis>,
 }
 

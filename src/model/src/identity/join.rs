@@ -1,4 +1,5 @@
-//! Holds a joiner to its join token. Changes nothing, so a server asks here before it puts a join into the log.
+//! Holds a joiner to its join token. Changes nothing, so a server asks here before it puts a join
+//! into the log.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -21,7 +22,8 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// The most tokens of one name that are read. A name with so many counts as taken, until some are forgotten.
+/// The most tokens of one name that are read. A name with so many counts as taken, until some are
+/// forgotten.
 const NAMESAKES_MAX: usize = 256;
 
 /// The region and the zone of an agent that names none.
@@ -44,11 +46,17 @@ pub enum Joiner<'a> {
 }
 
 impl<'a> Join<'a> {
-    /// Decides at the wall clock's time `now`. None if this key has joined already, which holds also once the token has ended.
+    /// Decides at the wall clock's time `now`. None if this key has joined already, which holds
+    /// also once the token has ended.
     ///
     /// # Errors
     /// The reason for which it is refused.
-    pub fn check<T: ReadTables>(&self, tables: &T, now: Timestamp, uptime: Millis) -> Result<Option<Joiner<'a>>, RuleError> {
+    pub fn check<T: ReadTables>(
+        &self,
+        tables: &T,
+        now: Timestamp,
+        uptime: Millis,
+    ) -> Result<Option<Joiner<'a>>, RuleError> {
         let id = self.token.id();
         let Credential::Join { terms, .. } = &self.token.credential else {
             return Err(Rejection::NotFound(Subject::Token(id)).into());
@@ -58,7 +66,9 @@ impl<'a> Join<'a> {
             return Ok(None);
         }
         // A wall clock that was set back revives no token.
-        if now >= self.token.expires_at || self.token.is_outlived(uptime) && is_enforced(Check::JoinTokenUptime) {
+        if now >= self.token.expires_at
+            || self.token.is_outlived(uptime) && is_enforced(Check::JoinTokenUptime)
+        {
             return Err(IdentityRejection::Expired(id).into());
         }
         if terms.uses_left == 0 && is_enforced(Check::JoinTokenUses) {
@@ -66,7 +76,10 @@ impl<'a> Join<'a> {
         }
         // A build that takes over the machine finds the join token there.
         if matches!(self.applicant, Applicant::Runner { once: true, .. }) && terms.uses_left > 1 {
-            return Err(invalid("join token", "a runner that takes only one build needs a token with only one use"));
+            return Err(invalid(
+                "join token",
+                "a runner that takes only one build needs a token with only one use",
+            ));
         }
         if self.token.is_of_former_authority(tables)? {
             return Err(IdentityRejection::FormerAuthority(id).into());
@@ -88,15 +101,20 @@ impl<'a> Join<'a> {
             }
             Applicant::Agent { name, region, zone, labels, address } => {
                 for (label, value) in labels {
-                    let is_allowed = terms.labels.get(label).is_some_and(|allowed| is_among(value, allowed));
+                    let is_allowed =
+                        terms.labels.get(label).is_some_and(|allowed| is_among(value, allowed));
                     allow("label", &format!("{label}={value}"), is_allowed)?;
                 }
                 let address = address.unwrap_or(self.peer);
                 let addresses = BTreeSet::from_iter(terms.addresses.get(&address).copied());
-                let is_allowed =
-                    if terms.addresses.is_empty() { is_own_address(address, self.peer) } else { !addresses.is_empty() };
+                let is_allowed = if terms.addresses.is_empty() {
+                    is_own_address(address, self.peer)
+                } else {
+                    !addresses.is_empty()
+                };
                 allow("address", &address.to_string(), is_allowed)?;
-                let (region, zone) = (place("region", region, &terms.regions)?, place("zone", zone, &terms.zones)?);
+                let (region, zone) =
+                    (place("region", region, &terms.regions)?, place("zone", zone, &terms.zones)?);
                 Grant {
                     target: Some(TargetGrant { region, zone, labels: labels.clone(), addresses }),
                     ..Grant::new(Role::Agent, name)
@@ -105,10 +123,18 @@ impl<'a> Join<'a> {
         }))
     }
 
-    fn has_joined<T: ReadTables>(&self, tables: &T, joiner: &Joiner<'_>) -> Result<bool, RuleError> {
-        let Joiner::Machine(grant) = joiner else { return Ok(Servers::load(tables)?.with_key(self.key).is_some()) };
+    fn has_joined<T: ReadTables>(
+        &self,
+        tables: &T,
+        joiner: &Joiner<'_>,
+    ) -> Result<bool, RuleError> {
+        let Joiner::Machine(grant) = joiner else {
+            return Ok(Servers::load(tables)?.with_key(self.key).is_some());
+        };
         match Token::find(tables, &self.key)? {
-            Some(known) if known.is_revoked || known.grant != *grant => Err(IdentityRejection::KeyUsed(known.id()).into()),
+            Some(known) if known.is_revoked || known.grant != *grant => {
+                Err(IdentityRejection::KeyUsed(known.id()).into())
+            }
             known => Ok(known.is_some()),
         }
     }
@@ -118,7 +144,10 @@ fn allow(property: &str, claimed: &str, is_allowed: bool) -> Result<(), Identity
     if is_allowed {
         return Ok(());
     }
-    Err(IdentityRejection::NotAllowed { property: property.to_owned(), claimed: cut(claimed, CLAIM_BYTES_MAX) })
+    Err(IdentityRejection::NotAllowed {
+        property: property.to_owned(),
+        claimed: cut(claimed, CLAIM_BYTES_MAX),
+    })
 }
 
 fn is_among(value: &str, allowed: &BTreeSet<String>) -> bool {
@@ -126,14 +155,27 @@ fn is_among(value: &str, allowed: &BTreeSet<String>) -> bool {
 }
 
 /// The region or zone of an agent.
-fn place(property: &str, claimed: &Option<String>, allowed: &BTreeSet<String>) -> Result<String, IdentityRejection> {
+fn place(
+    property: &str,
+    claimed: &Option<String>,
+    allowed: &BTreeSet<String>,
+) -> Result<String, IdentityRejection> {
     let claimed = claimed.as_deref().unwrap_or(DEFAULT);
-    allow(property, claimed, is_among(claimed, allowed) || allowed.is_empty() && claimed == DEFAULT)?;
+    allow(
+        property,
+        claimed,
+        is_among(claimed, allowed) || allowed.is_empty() && claimed == DEFAULT,
+    )?;
     Ok(claimed.to_owned())
 }
 
-/// Returns a revoked token of this role and name, if there are such tokens and all of them are revoked.
-pub(crate) fn revoked_holder<T: ReadTables>(tables: &T, role: Role, name: &str) -> Result<Option<TokenId>, RuleError> {
+/// Returns a revoked token of this role and name, if there are such tokens and all of them are
+/// revoked.
+pub(crate) fn revoked_holder<T: ReadTables>(
+    tables: &T,
+    role: Role,
+    name: &str,
+) -> Result<Option<TokenId>, RuleError> {
     let namesakes: Vec<TokenByName> = tables.scan(&Scan::prefix(key(name)), NAMESAKES_MAX)?;
     let mut revoked = None;
     for listed in &namesakes {
@@ -146,13 +188,16 @@ pub(crate) fn revoked_holder<T: ReadTables>(tables: &T, role: Role, name: &str) 
     Ok(revoked.filter(|_| namesakes.len() < NAMESAKES_MAX))
 }
 
-/// A name is free once all who had it in this role are revoked or forgotten: one whose token has expired may come back.
+/// A name is free once all who had it in this role are revoked or forgotten: one whose token has
+/// expired may come back.
 fn check_name<T: ReadTables>(tables: &T, grant: &Grant) -> Result<(), RuleError> {
     let taken = |holder: TokenId| IdentityRejection::NameTaken { name: grant.name.clone(), holder };
-    let namesakes: Vec<TokenByName> = tables.scan(&Scan::prefix(key(grant.name.as_str())), NAMESAKES_MAX)?;
+    let namesakes: Vec<TokenByName> =
+        tables.scan(&Scan::prefix(key(grant.name.as_str())), NAMESAKES_MAX)?;
     for listed in &namesakes {
-        let holder =
-            tables.get::<Token>(&key(listed.token.0))?.filter(|token| token.grant.role == grant.role && !token.is_revoked);
+        let holder = tables
+            .get::<Token>(&key(listed.token.0))?
+            .filter(|token| token.grant.role == grant.role && !token.is_revoked);
         if holder.is_some() && is_enforced(Check::NameTaken) || namesakes.len() == NAMESAKES_MAX {
             return Err(taken(listed.token).into());
         }

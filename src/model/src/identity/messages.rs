@@ -1,5 +1,5 @@
-//! The bodies of `POST /v1/join` and `POST /v1/renew`, and what certificates say. A machine's key is in none of them: it is the one that
-//! the machine proves in the TLS handshake.
+//! The bodies of `POST /v1/join` and `POST /v1/renew`, and what certificates say. A machine's key
+//! is in none of them: it is the one that the machine proves in the TLS handshake.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -19,7 +19,8 @@ pub const fn certificate_lifetime(role: Role) -> Millis {
     Millis::from_secs(86_400 * if matches!(role, Role::Server) { 7 } else { 30 })
 }
 
-/// Whether a certificate is to be renewed, by the clock of its holder alone, which may have jumped either way since it was received.
+/// Whether a certificate is to be renewed, by the clock of its holder alone, which may have jumped
+/// either way since it was received.
 pub fn is_renewal_due(received_at: Timestamp, now: Timestamp) -> bool {
     received_at.0.abs_diff(now.0) >= RENEW_EVERY.0
 }
@@ -46,12 +47,14 @@ impl Claims {
     }
 }
 
-/// A machine as it describes itself in `POST /v1/join`, whose bearer is the secret of a join token. May be repeated with the same key.
+/// A machine as it describes itself in `POST /v1/join`, whose bearer is the secret of a join token.
+/// May be repeated with the same key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Applicant {
     Server(Box<ServerInfo>),
-    /// Unless named, region and zone are `default`, and the address is the one that it connects from.
+    /// Unless named, region and zone are `default`, and the address is the one that it connects
+    /// from.
     Agent {
         name: String,
         region: Option<String>,

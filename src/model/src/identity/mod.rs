@@ -1,4 +1,5 @@
-//! Machines that prove themselves by a key: the cluster's CA, joining and renewal. Knows nothing of cryptography.
+//! Machines that prove themselves by a key: the cluster's CA, joining and renewal. Knows nothing of
+//! cryptography.
 
 mod action;
 pub(crate) mod apply;
@@ -15,5 +16,7 @@ mod tests;
 
 pub use self::action::IdentityAction;
 pub use self::authority::{AUTHORITIES_KEPT, Authority};
-pub use self::messages::{Applicant, Claims, Credentials, JoinAnswer, RENEW_EVERY, certificate_lifetime, is_renewal_due};
+pub use self::messages::{
+    Applicant, Claims, Credentials, JoinAnswer, RENEW_EVERY, certificate_lifetime, is_renewal_due,
+};
 pub use self::rejection::IdentityRejection;

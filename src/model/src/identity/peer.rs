@@ -1,5 +1,6 @@
-//! Decides whether the other side of the peer port is a server of this cluster. Reads no clock and needs no leader, so servers find each
-//! other however long they were off, and with state that lags or is empty.
+//! Decides whether the other side of the peer port is a server of this cluster. Reads no clock and
+//! needs no leader, so servers find each other however long they were off, and with state that lags
+//! or is empty.
 
 use super::messages::Claims;
 use crate::{
@@ -13,7 +14,9 @@ use crate::{
 /// Reason for which a server does not speak to the holder of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PeerRefusal {
-    #[error("the certificate does not belong to this cluster; check the addresses, or join with an empty data folder")]
+    #[error(
+        "the certificate does not belong to this cluster; check the addresses, or join with an empty data folder"
+    )]
     Foreign,
     #[error("the certificate has the role {0}, and the peer port is for servers; use the API port")]
     Role(Role),
@@ -24,7 +27,9 @@ pub enum PeerRefusal {
     /// Servers of all versions recognize their removal by this sentence, so it must not change.
     #[error("server {0} was removed from the cluster; it can join again with an empty data folder")]
     Removed(u64),
-    #[error("server {0} has another key; if somebody else has the key of the CA, run `swell cluster ca rotate`")]
+    #[error(
+        "server {0} has another key; if somebody else has the key of the CA, run `swell cluster ca rotate`"
+    )]
     OtherKey(u64),
 }
 
@@ -40,8 +45,9 @@ impl PeerRefusal {
     }
 }
 
-/// The id of the server that proved `key`. `is_signed`: whether its certificate is from the newest CA known here, or from a successor.
-/// A member that missed a rotation is known by its key, and one that joined while this server was away by the signature.
+/// The id of the server that proved `key`. `is_signed`: whether its certificate is from the newest
+/// CA known here, or from a successor. A member that missed a rotation is known by its key, and one
+/// that joined while this server was away by the signature.
 ///
 /// # Errors
 /// When it is no server of this cluster and `generation`.
@@ -60,8 +66,17 @@ pub fn identify(
     if claims.generation != generation {
         return Err(PeerRefusal::Generation { server, theirs: claims.generation, own: generation });
     }
-    if servers.members.get(&server).and_then(|member| member.key).is_some_and(|recorded| recorded != key) {
+    if servers
+        .members
+        .get(&server)
+        .and_then(|member| member.key)
+        .is_some_and(|recorded| recorded != key)
+    {
         return Err(PeerRefusal::OtherKey(server));
     }
-    if servers.is_removed(server) && is_enforced(Check::RemovedServer) { Err(PeerRefusal::Removed(server)) } else { Ok(server) }
+    if servers.is_removed(server) && is_enforced(Check::RemovedServer) {
+        Err(PeerRefusal::Removed(server))
+    } else {
+        Ok(server)
+    }
 }

@@ -16,7 +16,9 @@ pub enum IdentityRejection {
     NotAllowed { property: String, claimed: String },
     #[error("the name `{name}` belongs to another machine")]
     NameTaken { name: String, holder: TokenId },
-    #[error("the key of this machine has joined before, as {0}, and was revoked or had other properties")]
+    #[error(
+        "the key of this machine has joined before, as {0}, and was revoked or had other properties"
+    )]
     KeyUsed(TokenId),
     #[error("the certificate {0} expired more than 90 days ago")]
     Lapsed(TokenId),

@@ -14,9 +14,14 @@ use crate::{
 /// The most names of one image.
 const NAMES_MAX: usize = 32;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ImageAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &ImageAction,
+) -> Result<Subject, RuleError> {
     let (name, kind, digest) = match action {
-        ImageAction::Import { name, image } => (name, EventKind::ImageImported, import(context, name, image)?),
+        ImageAction::Import { name, image } => {
+            (name, EventKind::ImageImported, import(context, name, image)?)
+        }
         ImageAction::Remove { name } => (name, EventKind::ImageRemoved, remove(context, name)?),
     };
     let subject = Subject::Image(name.to_string());
@@ -24,18 +29,30 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ImageActio
     Ok(subject)
 }
 
-fn import<T: Tables>(context: &mut Context<'_, T>, name: &ImageName, image: &Image) -> Result<Digest, RuleError> {
+fn import<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &ImageName,
+    image: &Image,
+) -> Result<Digest, RuleError> {
     if name.as_str() == "host" || name.as_str().parse::<Digest>().is_ok() {
-        return Err(invalid("name", "`host` and digests have a meaning of their own in `[build].image`"));
+        return Err(invalid(
+            "name",
+            "`host` and digests have a meaning of their own in `[build].image`",
+        ));
     }
     if let Some(mut former) = find_stored(context.tables, name.as_str())? {
         former.names.remove(name);
         context.tables.put(&former)?;
     }
-    let mut names = find_stored(context.tables, &image.digest.hex())?.map(|known| known.names).unwrap_or_default();
+    let mut names = find_stored(context.tables, &image.digest.hex())?
+        .map(|known| known.names)
+        .unwrap_or_default();
     names.insert(name.clone());
     if names.len() > NAMES_MAX {
-        return Err(invalid("name", format!("the image has {NAMES_MAX} names already; remove some")));
+        return Err(invalid(
+            "name",
+            format!("the image has {NAMES_MAX} names already; remove some"),
+        ));
     }
     context.tables.put(&StoredImage { image: image.clone(), names, imported_at: context.at })?;
     context.tables.put(&ImageByName { name: name.clone(), digest: image.digest })?;
@@ -45,7 +62,11 @@ fn import<T: Tables>(context: &mut Context<'_, T>, name: &ImageName, image: &Ima
 fn remove<T: Tables>(context: &mut Context<'_, T>, name: &ImageName) -> Result<Digest, RuleError> {
     let stored = find_stored(context.tables, name.as_str())?;
     let mut stored = stored.ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?;
-    let removed = if stored.names.remove(name) { BTreeSet::from([name.clone()]) } else { std::mem::take(&mut stored.names) };
+    let removed = if stored.names.remove(name) {
+        BTreeSet::from([name.clone()])
+    } else {
+        std::mem::take(&mut stored.names)
+    };
     for name in removed {
         context.tables.delete::<ImageByName>(&key(name.as_str()))?;
     }
@@ -71,14 +92,19 @@ mod tests {
     /// The import of an image that has one layer, of the same digest as itself.
     fn import_of(text: &str, digest: Digest) -> ImageAction {
         let layers = vec![Layer { digest, size: 1, diff_id: digest, ..Layer::default() }];
-        ImageAction::Import { name: name(text), image: Box::new(Image { digest, layers, ..Image::default() }) }
+        ImageAction::Import {
+            name: name(text),
+            image: Box::new(Image { digest, layers, ..Image::default() }),
+        }
     }
 
     #[test]
     fn image_outlives_a_name_that_moves_and_keeps_its_layers_until_it_is_removed() {
         let (mut world, _) = World::with_fleet(1, FILE);
         let (old, new) = (Digest([1; 32]), Digest([2; 32]));
-        let found = |world: &World, text: &str| find(&world.tables, text).unwrap().map(|image| image.digest);
+        let found = |world: &World, text: &str| {
+            find(&world.tables, text).unwrap().map(|image| image.digest)
+        };
         for (text, digest) in [("os", old), ("os", new), ("os:2", new)] {
             world.ok(import_of(text, digest));
         }
@@ -101,8 +127,14 @@ mod tests {
             world.propose(command).err().map(|rejection| rejection.code())
         };
         let digest = Digest([1; 32]);
-        assert_eq!([code(import_of("host", digest)), code(import_of(&digest.to_string(), digest))], [Some("invalid"); 2]);
+        assert_eq!(
+            [code(import_of("host", digest)), code(import_of(&digest.to_string(), digest))],
+            [Some("invalid"); 2]
+        );
         assert_eq!(code(ImageAction::Remove { name: name("os") }), Some("not_found"));
-        assert_eq!((0..99).find(|tag| code(import_of(&format!("os:{tag}"), digest)).is_some()), Some(NAMES_MAX));
+        assert_eq!(
+            (0..99).find(|tag| code(import_of(&format!("os:{tag}"), digest)).is_some()),
+            Some(NAMES_MAX)
+        );
     }
 }

@@ -9,6 +9,6 @@ pub(crate) mod pin;
 mod state;
 
 pub use state::{
-    ENV_BYTES_MAX, IMAGE_NAME_BYTES_MAX, IMAGES_ONLY_FILE, Image, ImageAction, ImageByName, ImageName, LAYERS_MAX, Layer,
-    StoredImage, architecture, find, find_stored,
+    ENV_BYTES_MAX, IMAGE_NAME_BYTES_MAX, IMAGES_ONLY_FILE, Image, ImageAction, ImageByName,
+    ImageName, LAYERS_MAX, Layer, StoredImage, architecture, find, find_stored,
 };

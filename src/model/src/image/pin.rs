@@ -1,4 +1,5 @@
-//! Pins the images of a release's services. Their layers become artifacts, so that targets fetch them, and servers keep them, like any other.
+//! Pins the images of a release's services. Their layers become artifacts, so that targets fetch
+//! them, and servers keep them, like any other.
 
 use std::sync::Arc;
 
@@ -17,7 +18,10 @@ use crate::{
 };
 
 /// The first image that a service of `file` names and the cluster lacks.
-pub(crate) fn missing<'f, T: ReadTables>(tables: &T, file: &'f PipelineFile) -> Result<Option<&'f ImageName>, TablesError> {
+pub(crate) fn missing<'f, T: ReadTables>(
+    tables: &T,
+    file: &'f PipelineFile,
+) -> Result<Option<&'f ImageName>, TablesError> {
     for name in file.service.values().filter_map(|service| service.image.as_ref()) {
         if find(tables, name.as_str())?.is_none() {
             return Ok(Some(name));
@@ -26,8 +30,8 @@ pub(crate) fn missing<'f, T: ReadTables>(tables: &T, file: &'f PipelineFile) -> 
     Ok(None)
 }
 
-/// Returns `file` with the images that its names mean now. A name that `base` has too keeps its meaning, so that new settings bring no
-/// new image with them.
+/// Returns `file` with the images that its names mean now. A name that `base` has too keeps its
+/// meaning, so that new settings bring no new image with them.
 pub(crate) fn pin<T: Tables>(
     context: &mut Context<'_, T>,
     (pipeline, commit): (&Pipeline, &CommitId),
@@ -37,13 +41,25 @@ pub(crate) fn pin<T: Tables>(
     let mut file = file.clone();
     for service in file.service.values_mut() {
         let mut earlier = base.into_iter().flat_map(|base| base.service.values());
-        service.pinned = earlier.find(|earlier| earlier.image == service.image).and_then(|earlier| earlier.pinned.clone());
-        let Some(name) = service.image.as_ref().filter(|_| service.pinned.is_none()) else { continue };
-        let image = find(context.tables, name.as_str())?.ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?;
+        service.pinned = earlier
+            .find(|earlier| earlier.image == service.image)
+            .and_then(|earlier| earlier.pinned.clone());
+        let Some(name) = service.image.as_ref().filter(|_| service.pinned.is_none()) else {
+            continue;
+        };
+        let image = find(context.tables, name.as_str())?
+            .ok_or_else(|| Rejection::NotFound(Subject::Image(name.to_string())))?;
         for layer in &image.layers {
             let (digest, manifest, size, unpacked_size) =
                 (layer.digest, layer.manifest, ByteSize(layer.size), ByteSize(layer.unpacked_size));
-            let stored = StoredArtifact { digest, size, unpacked_size, manifest, lost_manifest: None, provenance: None };
+            let stored = StoredArtifact {
+                digest,
+                size,
+                unpacked_size,
+                manifest,
+                lost_manifest: None,
+                provenance: None,
+            };
             store_artifact(context, pipeline, commit, &stored)?;
         }
         service.pinned = Some(Arc::new(image));

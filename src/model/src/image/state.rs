@@ -1,4 +1,5 @@
-//! OCI images in which builds and services run: their records, their names and the commands on them. Knows nothing of archives or registries.
+//! OCI images in which builds and services run: their records, their names and the commands on
+//! them. Knows nothing of archives or registries.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +28,8 @@ pub const IMAGES_ONLY_FILE: &str = ".swell-images-only";
 /// The longest name of an image, in bytes.
 pub const IMAGE_NAME_BYTES_MAX: usize = 255;
 
-/// Name of an image, such as `debian:13`, or its digest. Compared as it is written: no registry or tag is implied.
+/// Name of an image, such as `debian:13`, or its digest. Compared as it is written: no registry or
+/// tag is implied.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ImageName(String);
@@ -47,7 +49,11 @@ impl FromStr for ImageName {
             && text.starts_with(|c: char| c.is_ascii_alphanumeric())
             && text.chars().all(|c| c.is_ascii_alphanumeric() || "._:/@-".contains(c));
         let expected = "an image's name, such as `debian:13`";
-        if is_name { Ok(Self(text.to_owned())) } else { Err(IdError { text: text.to_owned(), expected }) }
+        if is_name {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err(IdError { text: text.to_owned(), expected })
+        }
     }
 }
 
@@ -83,7 +89,8 @@ pub struct Layer {
 /// All that a runner or an agent needs to run in an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
-    /// Digest of its configuration, OCI's image id. It covers all layers, however they are compressed or transported.
+    /// Digest of its configuration, OCI's image id. It covers all layers, however they are
+    /// compressed or transported.
     pub digest: Digest,
     /// Kind of CPU, as [`architecture`] names it.
     pub architecture: String,
@@ -94,7 +101,8 @@ pub struct Image {
     pub command: Vec<String>,
     /// The working directory of that command. Empty for `/`.
     pub folder: String,
-    /// The user that it was made for, as `USER` or `USER:GROUP`, by names or numbers. Empty for root.
+    /// The user that it was made for, as `USER` or `USER:GROUP`, by names or numbers. Empty for
+    /// root.
     pub user: String,
     /// The ports that it says it listens on.
     pub ports: BTreeSet<u16>,
@@ -105,7 +113,10 @@ impl Image {
     pub fn chain_ids(&self) -> Vec<Digest> {
         let mut ids: Vec<Digest> = Vec::new();
         for Layer { diff_id, .. } in &self.layers {
-            ids.push(ids.last().map_or(*diff_id, |below| Digest::of(format!("{below} {diff_id}").as_bytes())));
+            ids.push(
+                ids.last()
+                    .map_or(*diff_id, |below| Digest::of(format!("{below} {diff_id}").as_bytes())),
+            );
         }
         ids
     }
@@ -120,7 +131,8 @@ pub fn architecture(name: &str) -> &str {
     }
 }
 
-/// An image of the cluster. It stays when its last name moves to another one, since pipeline files may have its digest.
+/// An image of the cluster. It stays when its last name moves to another one, since pipeline files
+/// may have its digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredImage {
     pub image: Image,
@@ -155,9 +167,11 @@ impl Record for ImageByName {
 /// Actions on images, proposed by administrators.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ImageAction {
-    /// Records an image whose layers are stored, and moves `name` to it: `image.imported`. Rejected for `host` or a digest as its name.
+    /// Records an image whose layers are stored, and moves `name` to it: `image.imported`. Rejected
+    /// for `host` or a digest as its name.
     Import { name: ImageName, image: Box<Image> },
-    /// Removes a name, and the image with its last one; or, by digest, an image with all its names: `image.removed`.
+    /// Removes a name, and the image with its last one; or, by digest, an image with all its names:
+    /// `image.removed`.
     Remove { name: ImageName },
 }
 
@@ -165,7 +179,10 @@ pub enum ImageAction {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn find_stored<T: ReadTables>(tables: &T, name: &str) -> Result<Option<StoredImage>, TablesError> {
+pub fn find_stored<T: ReadTables>(
+    tables: &T,
+    name: &str,
+) -> Result<Option<StoredImage>, TablesError> {
     let digest = match name.parse::<Digest>() {
         Ok(digest) => Some(digest),
         Err(_) => tables.get::<ImageByName>(&key(name))?.map(|named| named.digest),
@@ -186,8 +203,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn image_name_is_bounded_begins_with_a_letter_or_digit_and_has_only_the_characters_of_a_reference() {
-        for good in ["debian:13", "registry.example:5000/my_team/base-image@sha256:0a", &"x".repeat(255)] {
+    fn image_name_is_bounded_begins_with_a_letter_or_digit_and_has_only_the_characters_of_a_reference()
+     {
+        for good in
+            ["debian:13", "registry.example:5000/my_team/base-image@sha256:0a", &"x".repeat(255)]
+        {
             assert!(good.parse::<ImageName>().is_ok(), "{good}");
         }
         for bad in ["", "-x", "../x", "a b", "a,b", &"x".repeat(256)] {
@@ -198,14 +218,19 @@ mod tests {
     #[test]
     fn chain_id_covers_its_layer_and_all_below_it() {
         let [base, middle, top] = [1, 2, 3].map(|byte| Digest([byte; 32]));
-        let layers = [base, middle, top].map(|diff_id| Layer { diff_id, ..Layer::default() }).to_vec();
-        let chain = |below: Digest, layer: Digest| Digest::of(format!("{below} {layer}").as_bytes());
+        let layers =
+            [base, middle, top].map(|diff_id| Layer { diff_id, ..Layer::default() }).to_vec();
+        let chain =
+            |below: Digest, layer: Digest| Digest::of(format!("{below} {layer}").as_bytes());
         let ids = Image { layers, ..Image::default() }.chain_ids();
         assert_eq!(ids, [base, chain(base, middle), chain(chain(base, middle), top)]);
     }
 
     #[test]
     fn architecture_has_the_name_that_images_use() {
-        assert_eq!(["x86_64", "aarch64", "riscv64"].map(architecture), ["amd64", "arm64", "riscv64"]);
+        assert_eq!(
+            ["x86_64", "aarch64", "riscv64"].map(architecture),
+            ["amd64", "arm64", "riscv64"]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Deletes the history of a removed pipeline, or moves that of a renamed one, in steps of bounded cost.
+//! Deletes the history of a removed pipeline, or moves that of a renamed one, in steps of bounded
+//! cost.
 
 use crate::{
     apply::context::Context,
@@ -12,7 +13,10 @@ use crate::{
     ids::{BuildId, PipelineName},
     lifecycle::{Cleanup, Successor},
     rejection::{Rejection, RuleError},
-    release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, put_artifact, release_key, uses},
+    release::{
+        Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, put_artifact,
+        release_key, uses,
+    },
     rollout::{RolloutByPipeline, record},
     secret,
     tables::{ReadTables, Record, Scan, Tables, key},
@@ -23,22 +27,36 @@ pub(crate) const CLEANED_AT_ONCE_MAX: usize = 200;
 
 /// Rejects a name whose records are still being deleted or moved.
 pub(crate) fn check_cleaned<T: ReadTables>(tables: &T, subject: &Subject) -> Result<(), RuleError> {
-    if Cleanup::is_running(tables, subject)? { Err(Rejection::CleaningUp(subject.clone()).into()) } else { Ok(()) }
+    if Cleanup::is_running(tables, subject)? {
+        Err(Rejection::CleaningUp(subject.clone()).into())
+    } else {
+        Ok(())
+    }
 }
 
 /// Takes the next step. The one that finds nothing left frees the name.
-pub(crate) fn step<T: Tables>(context: &mut Context<'_, T>, subject: &Subject) -> Result<Subject, RuleError> {
-    let Some(cleanup) = context.tables.get::<Cleanup>(&Cleanup::key_of(subject))? else { return Ok(subject.clone()) };
+pub(crate) fn step<T: Tables>(
+    context: &mut Context<'_, T>,
+    subject: &Subject,
+) -> Result<Subject, RuleError> {
+    let Some(cleanup) = context.tables.get::<Cleanup>(&Cleanup::key_of(subject))? else {
+        return Ok(subject.clone());
+    };
     let to = cleanup.successor.as_ref();
     // In this order nothing names what goes next.
     let has_cleaned = match subject {
         Subject::Pipeline(name) => {
-            some(context, name, |context, listed: BuildByPipeline| build(context, listed.build, to))?
-                || some(context, name, |context, listed| rollout(context, listed, to))?
+            some(context, name, |context, listed: BuildByPipeline| {
+                build(context, listed.build, to)
+            })? || some(context, name, |context, listed| rollout(context, listed, to))?
                 || some(context, name, |context, kept| release(context, kept, to))?
                 || some(context, name, |context, listed| artifact(context, listed, to))?
-                || some(context, name, |context, saved: SavedCache| Ok(saved.remove(context.tables)?))?
-                || some(context, name, |context, seen: Observation| Ok(context.tables.delete::<Observation>(&seen.key())?))?
+                || some(context, name, |context, saved: SavedCache| {
+                    Ok(saved.remove(context.tables)?)
+                })?
+                || some(context, name, |context, seen: Observation| {
+                    Ok(context.tables.delete::<Observation>(&seen.key())?)
+                })?
         }
         _ => false,
     };
@@ -55,13 +73,18 @@ fn some<T: Tables, R: Record>(
     pipeline: &PipelineName,
     clean: impl Fn(&mut Context<'_, T>, R) -> Result<(), RuleError>,
 ) -> Result<bool, RuleError> {
-    let records: Vec<R> = context.tables.scan(&Scan::prefix(key(pipeline.as_str())), CLEANED_AT_ONCE_MAX)?;
+    let records: Vec<R> =
+        context.tables.scan(&Scan::prefix(key(pipeline.as_str())), CLEANED_AT_ONCE_MAX)?;
     let has_any = !records.is_empty();
     records.into_iter().try_for_each(|record| clean(context, record))?;
     Ok(has_any)
 }
 
-fn build<T: Tables>(context: &mut Context<'_, T>, id: BuildId, to: Option<&Successor>) -> Result<(), RuleError> {
+fn build<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: BuildId,
+    to: Option<&Successor>,
+) -> Result<(), RuleError> {
     let build = context.build(id)?;
     remove_build(context.tables, id)?;
     let Some(to) = to else { return Ok(()) };
@@ -71,18 +94,27 @@ fn build<T: Tables>(context: &mut Context<'_, T>, id: BuildId, to: Option<&Succe
     index::update(context.tables, None, Some(&build))?;
     let by_commit = BuildByCommit::of(&build);
     if !build.cause.is_repetition()
-        && context.tables.get::<BuildByCommit>(&by_commit.key())?.is_none_or(|newest| newest.build < id)
+        && context
+            .tables
+            .get::<BuildByCommit>(&by_commit.key())?
+            .is_none_or(|newest| newest.build < id)
     {
         context.tables.put(&by_commit)?;
     }
     Ok(())
 }
 
-fn rollout<T: Tables>(context: &mut Context<'_, T>, listed: RolloutByPipeline, to: Option<&Successor>) -> Result<(), RuleError> {
+fn rollout<T: Tables>(
+    context: &mut Context<'_, T>,
+    listed: RolloutByPipeline,
+    to: Option<&Successor>,
+) -> Result<(), RuleError> {
     context.tables.delete::<RolloutByPipeline>(&listed.key())?;
     let Some(to) = to else { return Ok(record::remove(context.tables, listed.rollout)?) };
     let mut head = context.rollout_head(listed.rollout)?;
-    for id in head.before_releases.iter_mut().flatten().chain(&mut head.stable).chain([&mut head.release]) {
+    for id in
+        head.before_releases.iter_mut().flatten().chain(&mut head.stable).chain([&mut head.release])
+    {
         *id = to.release(id);
     }
     (head.pipeline, head.revision) = (to.name.clone(), context.index);
@@ -90,7 +122,11 @@ fn rollout<T: Tables>(context: &mut Context<'_, T>, listed: RolloutByPipeline, t
     Ok(context.tables.put(&RolloutByPipeline { pipeline: head.pipeline, ..listed })?)
 }
 
-fn release<T: Tables>(context: &mut Context<'_, T>, release: Release, to: Option<&Successor>) -> Result<(), RuleError> {
+fn release<T: Tables>(
+    context: &mut Context<'_, T>,
+    release: Release,
+    to: Option<&Successor>,
+) -> Result<(), RuleError> {
     if let Some(to) = to {
         copy_release(context.tables, &release, to)?;
     }
@@ -98,7 +134,11 @@ fn release<T: Tables>(context: &mut Context<'_, T>, release: Release, to: Option
 }
 
 /// Gives the successor a release, unless it has it.
-pub(crate) fn copy_release<T: Tables>(tables: &mut T, release: &Release, to: &Successor) -> Result<(), RuleError> {
+pub(crate) fn copy_release<T: Tables>(
+    tables: &mut T,
+    release: &Release,
+    to: &Successor,
+) -> Result<(), RuleError> {
     let id = to.release(&release.id);
     if tables.get::<Release>(&release_key(&id))?.is_some() {
         return Ok(());
@@ -122,7 +162,9 @@ fn artifact<T: Tables>(
     if let Some(to) = to {
         put_artifact(context.tables, None, &Artifact { pipeline: to.name.clone(), ..artifact })?;
     } else if context.tables.get::<ArtifactUse>(&by_digest)?.is_none() {
-        context.tables.delete::<ArtifactExpiry>(&ArtifactExpiry { expires_at: artifact.expires_at, digest }.key())?;
+        context.tables.delete::<ArtifactExpiry>(
+            &ArtifactExpiry { expires_at: artifact.expires_at, digest }.key(),
+        )?;
         context.tables.put(&ArtifactExpiry { expires_at: context.at, digest })?;
         context.tables.put(&Artifact { expires_at: context.at, ..artifact })?;
     }

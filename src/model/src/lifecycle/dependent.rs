@@ -1,5 +1,5 @@
-//! Dependents of a resource that is to be changed: those that forbid the change, and those that it affects. Knows nothing of how they are
-//! found.
+//! Dependents of a resource that is to be changed: those that forbid the change, and those that it
+//! affects. Knows nothing of how they are found.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,9 +28,13 @@ impl Blocker {
             Blocker::Deployment { environment, pipeline } => {
                 format!("stop it with `swell undeploy {pipeline} --env {environment}`")
             }
-            Blocker::Builds(_) => "wait for the builds, or cancel them with `swell abort BUILD`".into(),
+            Blocker::Builds(_) => {
+                "wait for the builds, or cancel them with `swell abort BUILD`".into()
+            }
             Blocker::Pipeline(name) => {
-                format!("run `swell pipeline rm {name}`, or give it another source with `swell pipeline edit {name} --repo REPO`")
+                format!(
+                    "run `swell pipeline rm {name}`, or give it another source with `swell pipeline edit {name} --repo REPO`"
+                )
             }
         }
     }
@@ -39,7 +43,8 @@ impl Blocker {
 /// The effect of an allowed change on a dependent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Consequence {
-    /// Instances leave the routes and stop. `serving_after` counts the environment's other targets on which the pipeline serves now.
+    /// Instances leave the routes and stop. `serving_after` counts the environment's other targets
+    /// on which the pipeline serves now.
     Stops { environment: EnvironmentName, pipeline: PipelineName, targets: u64, serving_after: u64 },
     /// Targets start the stable release, all at once.
     Starts { environment: EnvironmentName, pipeline: PipelineName, targets: u64 },
@@ -51,7 +56,8 @@ pub enum Consequence {
     RefsDeleted(u32),
     /// The pipeline's next release may start a rollout to the environment.
     DeploysAgain { environment: EnvironmentName, pipeline: PipelineName },
-    /// The pipeline's newest release has sections for the environment, which do not follow its name.
+    /// The pipeline's newest release has sections for the environment, which do not follow its
+    /// name.
     NamedInFile { environment: EnvironmentName, pipeline: PipelineName },
     /// Data, users and grants on targets belong to the pipeline's present name, and stay with it.
     DataStays(PipelineName),
@@ -66,7 +72,12 @@ impl Consequence {
     pub fn is_destructive(&self) -> bool {
         use Consequence::*;
         match self {
-            Stops { .. } | Abandoned(_) | HistoryDeleted(_) | RefsDeleted(_) | NamedInFile { .. } | DataStays(_) => true,
+            Stops { .. }
+            | Abandoned(_)
+            | HistoryDeleted(_)
+            | RefsDeleted(_)
+            | NamedInFile { .. }
+            | DataStays(_) => true,
             Starts { .. } | DeploysAgain { .. } | BranchesBuilt(_) | SourceFollows(_) => false,
         }
     }

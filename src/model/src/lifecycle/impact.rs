@@ -1,4 +1,5 @@
-//! Finds the dependents of the resource that an action changes, renames or removes. A resource that does not exist has none.
+//! Finds the dependents of the resource that an action changes, renames or removes. A resource that
+//! does not exist has none.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,9 @@ use crate::{
     build::PipelineLoad,
     command::{Action, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction},
     event::Subject,
-    fleet::{Environment, ObservedSets, TargetByName, is_member, members, observed::running_on, selected},
+    fleet::{
+        Environment, ObservedSets, TargetByName, is_member, members, observed::running_on, selected,
+    },
     ids::{EnvironmentName, PipelineName, TargetName},
     lifecycle::{Blocker, Consequence},
     pipeline::{Pipeline, PipelineEdit, Source},
@@ -28,7 +31,10 @@ use crate::{
 const BLOCKERS_MAX: usize = 20;
 
 /// Rejects an action that dependents forbid.
-pub(crate) fn check_dependents<T: ReadTables>(tables: &T, action: &Action) -> Result<(), RuleError> {
+pub(crate) fn check_dependents<T: ReadTables>(
+    tables: &T,
+    action: &Action,
+) -> Result<(), RuleError> {
     let (subject, mut blockers) = match action {
         Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) => {
             let deployment: Option<Deployment> = tables.get(&deployment_key(name, pipeline))?;
@@ -36,20 +42,26 @@ pub(crate) fn check_dependents<T: ReadTables>(tables: &T, action: &Action) -> Re
             (Subject::Pipeline(pipeline.clone()), open.map(Blocker::Rollout).collect())
         }
         Action::Environment(EnvironmentAction::Edit { name, edit }) if edit.selector.is_some() => {
-            let in_flight = deployments_in(tables, name)?.into_iter().filter_map(|there| there.running_rollout());
+            let in_flight = deployments_in(tables, name)?
+                .into_iter()
+                .filter_map(|there| there.running_rollout());
             (Subject::Environment(name.clone()), in_flight.map(Blocker::Rollout).collect())
         }
-        Action::Environment(EnvironmentAction::Rename { name, .. } | EnvironmentAction::Remove { name }) => {
-            (Subject::Environment(name.clone()), in_use(deployments_in(tables, name)?))
-        }
+        Action::Environment(
+            EnvironmentAction::Rename { name, .. } | EnvironmentAction::Remove { name },
+        ) => (Subject::Environment(name.clone()), in_use(deployments_in(tables, name)?)),
         Action::Pipeline(PipelineAction::Edit { name, edit }) => {
             let load: Option<PipelineLoad> = tables.get(&key(name.as_str()))?;
             let is_disturbed = |load: &PipelineLoad| {
-                edit.source.is_some() || edit.file.is_some() || edit.concurrency.is_some_and(|most| most < load.running)
+                edit.source.is_some()
+                    || edit.file.is_some()
+                    || edit.concurrency.is_some_and(|most| most < load.running)
             };
             (
                 Subject::Pipeline(name.clone()),
-                Vec::from_iter(load.filter(is_disturbed).map(|load| Blocker::Builds(load.pipeline))),
+                Vec::from_iter(
+                    load.filter(is_disturbed).map(|load| Blocker::Builds(load.pipeline)),
+                ),
             )
         }
         Action::Pipeline(PipelineAction::Rename { name, .. } | PipelineAction::Remove { name }) => {
@@ -66,7 +78,10 @@ pub(crate) fn check_dependents<T: ReadTables>(tables: &T, action: &Action) -> Re
         }
         Action::Repository(RepositoryAction::Remove { name }) => {
             let pipelines = Pipeline::of_repository(tables, name)?.into_iter();
-            (Subject::Repository(name.clone()), pipelines.map(|pipeline| Blocker::Pipeline(pipeline.name)).collect())
+            (
+                Subject::Repository(name.clone()),
+                pipelines.map(|pipeline| Blocker::Pipeline(pipeline.name)).collect(),
+            )
         }
         _ => return Ok(()),
     };
@@ -75,32 +90,54 @@ pub(crate) fn check_dependents<T: ReadTables>(tables: &T, action: &Action) -> Re
 }
 
 fn in_use(deployments: Vec<Deployment>) -> Vec<Blocker> {
-    let mut blockers: Vec<_> = deployments.iter().flat_map(Deployment::open_rollouts).map(Blocker::Rollout).collect();
+    let mut blockers: Vec<_> =
+        deployments.iter().flat_map(Deployment::open_rollouts).map(Blocker::Rollout).collect();
     let deployed = deployments.into_iter().filter(|deployment| deployment.stable.is_some());
-    blockers.extend(deployed.map(|Deployment { environment, pipeline, .. }| Blocker::Deployment { environment, pipeline }));
+    blockers.extend(deployed.map(|Deployment { environment, pipeline, .. }| Blocker::Deployment {
+        environment,
+        pipeline,
+    }));
     blockers
 }
 
-fn open_builds<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Option<Blocker>, TablesError> {
-    Ok(tables.get::<PipelineLoad>(&key(pipeline.as_str()))?.map(|load| Blocker::Builds(load.pipeline)))
+fn open_builds<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Option<Blocker>, TablesError> {
+    Ok(tables
+        .get::<PipelineLoad>(&key(pipeline.as_str()))?
+        .map(|load| Blocker::Builds(load.pipeline)))
 }
 
-/// Reads what `action` would do to dependents if it were applied now, the destructive consequences first.
+/// Reads what `action` would do to dependents if it were applied now, the destructive consequences
+/// first.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn consequences<T: ReadTables>(tables: &T, action: &Action) -> Result<Vec<Consequence>, TablesError> {
+pub fn consequences<T: ReadTables>(
+    tables: &T,
+    action: &Action,
+) -> Result<Vec<Consequence>, TablesError> {
     let mut found = Found { tables, all: Vec::new() };
     match action {
-        Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) => found.undeploy(name, pipeline)?,
+        Action::Environment(EnvironmentAction::Undeploy { name, pipeline, .. }) => {
+            found.undeploy(name, pipeline)?
+        }
         Action::Environment(EnvironmentAction::Edit { name, edit }) => {
             edit.selector.iter().try_for_each(|selector| found.select(name, selector))?;
         }
-        Action::Environment(EnvironmentAction::Rename { name, .. } | EnvironmentAction::Remove { name }) => {
+        Action::Environment(
+            EnvironmentAction::Rename { name, .. } | EnvironmentAction::Remove { name },
+        ) => {
             found.files_that_name(name)?;
         }
-        Action::Pipeline(PipelineAction::Edit { name, edit: PipelineEdit { source: Some(source @ Source::Hosted(_)), .. } }) => {
-            let moved = tables.get::<Pipeline>(&key(name.as_str()))?.filter(|pipeline| pipeline.source != *source);
+        Action::Pipeline(PipelineAction::Edit {
+            name,
+            edit: PipelineEdit { source: Some(source @ Source::Hosted(_)), .. },
+        }) => {
+            let moved = tables
+                .get::<Pipeline>(&key(name.as_str()))?
+                .filter(|pipeline| pipeline.source != *source);
             found.all.extend(moved.map(|pipeline| Consequence::BranchesBuilt(pipeline.name)));
         }
         Action::Pipeline(PipelineAction::Rename { name, .. }) => found.data(name)?,
@@ -113,13 +150,19 @@ pub fn consequences<T: ReadTables>(tables: &T, action: &Action) -> Result<Vec<Co
             found.all.extend(pipelines.map(|pipeline| Consequence::SourceFollows(pipeline.name)));
         }
         Action::Repository(RepositoryAction::Remove { name }) => {
-            let pushed_to = tables.get::<Repository>(&key(name.as_str()))?.filter(|repository| repository.next_bundle > 0);
-            found.all.extend(pushed_to.map(|repository| Consequence::RefsDeleted(repository.ref_count)));
+            let pushed_to = tables
+                .get::<Repository>(&key(name.as_str()))?
+                .filter(|repository| repository.next_bundle > 0);
+            found
+                .all
+                .extend(pushed_to.map(|repository| Consequence::RefsDeleted(repository.ref_count)));
         }
         Action::Fleet(FleetAction::Drain { name, .. }) => found.drain(name)?,
         Action::Fleet(FleetAction::Remove { name }) => {
             if let Some(TargetByName { index, .. }) = tables.get(&key(name.as_str()))? {
-                found.all.extend(running_on(tables, index)?.into_iter().map(Consequence::Abandoned));
+                found
+                    .all
+                    .extend(running_on(tables, index)?.into_iter().map(Consequence::Abandoned));
             }
         }
         _ => {}
@@ -135,44 +178,76 @@ struct Found<'t, T> {
 }
 
 impl<T: ReadTables> Found<'_, T> {
-    fn undeploy(&mut self, environment: &EnvironmentName, pipeline: &PipelineName) -> Result<(), TablesError> {
-        let deployment: Option<Deployment> = self.tables.get(&deployment_key(environment, pipeline))?;
+    fn undeploy(
+        &mut self,
+        environment: &EnvironmentName,
+        pipeline: &PipelineName,
+    ) -> Result<(), TablesError> {
+        let deployment: Option<Deployment> =
+            self.tables.get(&deployment_key(environment, pipeline))?;
         self.move_members(deployment, &members(self.tables, environment)?, &RoaringBitmap::new())?;
-        if self.newest_file(pipeline)?.is_some_and(|file| !file.deploy_to(environment).auto.is_empty()) {
-            self.all.push(Consequence::DeploysAgain { environment: environment.clone(), pipeline: pipeline.clone() });
+        if self
+            .newest_file(pipeline)?
+            .is_some_and(|file| !file.deploy_to(environment).auto.is_empty())
+        {
+            self.all.push(Consequence::DeploysAgain {
+                environment: environment.clone(),
+                pipeline: pipeline.clone(),
+            });
         }
         Ok(())
     }
 
-    fn select(&mut self, environment: &EnvironmentName, selector: &BTreeMap<String, String>) -> Result<(), TablesError> {
-        let (before, after) = (members(self.tables, environment)?, selected(self.tables, selector)?);
+    fn select(
+        &mut self,
+        environment: &EnvironmentName,
+        selector: &BTreeMap<String, String>,
+    ) -> Result<(), TablesError> {
+        let (before, after) =
+            (members(self.tables, environment)?, selected(self.tables, selector)?);
         self.move_members(deployments_in(self.tables, environment)?, &before, &after)
     }
 
     fn drain(&mut self, target: &TargetName) -> Result<(), TablesError> {
-        let Some(TargetByName { index, .. }) = self.tables.get(&key(target.as_str()))? else { return Ok(()) };
+        let Some(TargetByName { index, .. }) = self.tables.get(&key(target.as_str()))? else {
+            return Ok(());
+        };
         for Environment { name, .. } in self.tables.scan(&Scan::all(), SCAN_RECORDS_MAX)? {
             if is_member(self.tables, &name, index)? {
                 let before = members(self.tables, &name)?;
-                self.move_members(deployments_in(self.tables, &name)?, &before, &(&before - RoaringBitmap::from([index])))?;
+                self.move_members(
+                    deployments_in(self.tables, &name)?,
+                    &before,
+                    &(&before - RoaringBitmap::from([index])),
+                )?;
             }
         }
         Ok(())
     }
 
-    /// Adds what stops and starts when `deployments` run on the targets `after` instead of `before`.
+    /// Adds what stops and starts when `deployments` run on the targets `after` instead of
+    /// `before`.
     fn move_members(
         &mut self,
         deployments: impl IntoIterator<Item = Deployment>,
         before: &RoaringBitmap,
         after: &RoaringBitmap,
     ) -> Result<(), TablesError> {
-        let (leaving, coming, staying) = (before.difference_len(after), after.difference_len(before), before & after);
-        for Deployment { environment, pipeline, .. } in deployments.into_iter().filter(Deployment::is_in_use) {
+        let (leaving, coming, staying) =
+            (before.difference_len(after), after.difference_len(before), before & after);
+        for Deployment { environment, pipeline, .. } in
+            deployments.into_iter().filter(Deployment::is_in_use)
+        {
             if leaving > 0 {
-                let serving_after = ObservedSets::of(self.tables, &pipeline, &staying)?.serving.len();
+                let serving_after =
+                    ObservedSets::of(self.tables, &pipeline, &staying)?.serving.len();
                 let (environment, pipeline) = (environment.clone(), pipeline.clone());
-                self.all.push(Consequence::Stops { environment, pipeline, targets: leaving, serving_after });
+                self.all.push(Consequence::Stops {
+                    environment,
+                    pipeline,
+                    targets: leaving,
+                    serving_after,
+                });
             }
             if coming > 0 {
                 self.all.push(Consequence::Starts { environment, pipeline, targets: coming });
@@ -183,23 +258,30 @@ impl<T: ReadTables> Found<'_, T> {
 
     fn files_that_name(&mut self, environment: &EnvironmentName) -> Result<(), TablesError> {
         for Pipeline { name: pipeline, .. } in self.tables.scan(&Scan::all(), SCAN_RECORDS_MAX)? {
-            let names = |file: PipelineFile| file.deploy.contains_key(environment) || file.environment.contains_key(environment);
+            let names = |file: PipelineFile| {
+                file.deploy.contains_key(environment) || file.environment.contains_key(environment)
+            };
             if self.newest_file(&pipeline)?.is_some_and(names) {
-                self.all.push(Consequence::NamedInFile { environment: environment.clone(), pipeline });
+                self.all
+                    .push(Consequence::NamedInFile { environment: environment.clone(), pipeline });
             }
         }
         Ok(())
     }
 
     fn data(&mut self, pipeline: &PipelineName) -> Result<(), TablesError> {
-        if self.newest_file(pipeline)?.is_some_and(|file| file.service.values().any(|service| !service.data.is_empty())) {
+        if self
+            .newest_file(pipeline)?
+            .is_some_and(|file| file.service.values().any(|service| !service.data.is_empty()))
+        {
             self.all.push(Consequence::DataStays(pipeline.clone()));
         }
         Ok(())
     }
 
     fn newest_file(&self, pipeline: &PipelineName) -> Result<Option<PipelineFile>, TablesError> {
-        let mut newest: Vec<Release> = self.tables.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?;
+        let mut newest: Vec<Release> =
+            self.tables.scan(&Scan::prefix(key(pipeline.as_str())).backwards(), 1)?;
         Ok(newest.pop().map(|release| release.file))
     }
 }

@@ -1,4 +1,5 @@
-//! Reads how far an undeploy, a drain, a rename or a removal has come, for those who wait for its end.
+//! Reads how far an undeploy, a drain, a rename or a removal has come, for those who wait for its
+//! end.
 
 use roaring::RoaringBitmap;
 
@@ -24,7 +25,8 @@ pub struct Leftovers {
 }
 
 impl Leftovers {
-    /// Reads those of a pipeline, a repository or a target. Reads a few records for each 1,024 targets.
+    /// Reads those of a pipeline, a repository or a target. Reads a few records for each 1,024
+    /// targets.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -40,12 +42,21 @@ impl Leftovers {
             }
         }
         let stopping = connected_of(tables, &left)?;
-        Ok(Self { unreachable: left - &stopping, stopping, is_cleaning_up: Cleanup::is_running(tables, subject)? })
+        Ok(Self {
+            unreachable: left - &stopping,
+            stopping,
+            is_cleaning_up: Cleanup::is_running(tables, subject)?,
+        })
     }
 }
 
-/// Those of `targets` that have not stopped `pipeline`, although none of their environments runs it.
-fn undesired<T: ReadTables>(tables: &T, pipeline: &PipelineName, targets: RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
+/// Those of `targets` that have not stopped `pipeline`, although none of their environments runs
+/// it.
+fn undesired<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+    targets: RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
     let outside = targets - deployed_targets(tables, pipeline)?;
     Ok(&outside - ObservedSets::of(tables, pipeline, &outside)?.settled_on(None))
 }

@@ -8,7 +8,8 @@ use crate::{
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, TablesError, key},
 };
 
-/// A removed or renamed pipeline or repository of which something is left. Its name is not free until the leader has cleaned up.
+/// A removed or renamed pipeline or repository of which something is left. Its name is not free
+/// until the leader has cleaned up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cleanup {
     pub subject: Subject,
@@ -17,11 +18,16 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    /// Whether a cleanup takes records from `subject` or brings it some. There are few cleanups, since each ends within moments.
-    pub(crate) fn is_running<T: ReadTables>(tables: &T, subject: &Subject) -> Result<bool, TablesError> {
+    /// Whether a cleanup takes records from `subject` or brings it some. There are few cleanups,
+    /// since each ends within moments.
+    pub(crate) fn is_running<T: ReadTables>(
+        tables: &T,
+        subject: &Subject,
+    ) -> Result<bool, TablesError> {
         let all: Vec<Self> = tables.scan(&Scan::all(), SCAN_RECORDS_MAX)?;
         Ok(all.into_iter().any(|cleanup| {
-            cleanup.subject == *subject || cleanup.successor.is_some_and(|to| Subject::Pipeline(to.name) == *subject)
+            cleanup.subject == *subject
+                || cleanup.successor.is_some_and(|to| Subject::Pipeline(to.name) == *subject)
         }))
     }
 
@@ -52,8 +58,8 @@ impl Successor {
     }
 }
 
-/// The numbers that former pipelines of a free name have used. Events, the archive and agents know releases by their ids, so no id is given
-/// twice.
+/// The numbers that former pipelines of a free name have used. Events, the archive and agents know
+/// releases by their ids, so no id is given twice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseNumbers {
     pub pipeline: PipelineName,

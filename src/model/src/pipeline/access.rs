@@ -1,4 +1,5 @@
-//! The private repositories that the checkouts of a pipeline may read. Names secrets, and knows nothing of their scopes.
+//! The private repositories that the checkouts of a pipeline may read. Names secrets, and knows
+//! nothing of their scopes.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +35,8 @@ pub type OpenLogins = Vec<(GitLogin, SecretValue)>;
 pub struct SourceAccess {
     /// At most one for an address, in the order of addresses.
     pub logins: Vec<GitLogin>,
-    /// Hosted repositories that may be submodules, and that the pipeline's runners may therefore read.
+    /// Hosted repositories that may be submodules, and that the pipeline's runners may therefore
+    /// read.
     pub submodule_repositories: BTreeSet<RepositoryName>,
 }
 
@@ -51,7 +53,11 @@ pub struct SourceAccessEdit {
 impl GitLogin {
     /// The use that the scope of its secret must allow.
     pub fn purpose(&self, pipeline: &PipelineName) -> Purpose {
-        let host = self.address.parse::<Address>().map(|address| address.host().to_owned()).unwrap_or_default();
+        let host = self
+            .address
+            .parse::<Address>()
+            .map(|address| address.host().to_owned())
+            .unwrap_or_default();
         Purpose::Login { pipeline: pipeline.clone(), host }
     }
 }
@@ -60,20 +66,25 @@ impl SourceAccess {
     /// The login with the longest address that `url` is at or below.
     pub(super) fn login_for(&self, url: &str) -> Option<&GitLogin> {
         let url: Address = url.parse().ok()?;
-        self.logins.iter().rfind(|login| login.address.parse::<Address>().is_ok_and(|prefix| url.is_below(&prefix)))
+        self.logins.iter().rfind(|login| {
+            login.address.parse::<Address>().is_ok_and(|prefix| url.is_below(&prefix))
+        })
     }
 
     /// The text for events, which differs whenever the access does.
     pub(super) fn summary(&self) -> String {
         let login = |login: &GitLogin| match &login.user {
             Some(user) => format!("{} as {user} with {}", login.address, login.secret),
-            None if login.host_keys.is_empty() => format!("{} with {}", login.address, login.secret),
+            None if login.host_keys.is_empty() => {
+                format!("{} with {}", login.address, login.secret)
+            }
             None => {
                 let keys = Digest::of(login.host_keys.concat().as_bytes()).hex();
                 format!("{} with {} (host keys {})", login.address, login.secret, &keys[..12])
             }
         };
-        let repositories = self.submodule_repositories.iter().map(|name| format!("repository/{name}"));
+        let repositories =
+            self.submodule_repositories.iter().map(|name| format!("repository/{name}"));
         self.logins.iter().map(login).chain(repositories).collect::<Vec<_>>().join(", ")
     }
 }

@@ -14,19 +14,30 @@ const USER_BYTES_MAX: usize = 256;
 
 impl GitLogin {
     fn check(&self) -> Result<(), RuleError> {
-        let address = self.address.parse::<Address>().map_err(|error| invalid("login", error.to_string()))?;
-        let is_user = |user: &String| user.len() <= USER_BYTES_MAX && user.chars().all(|c| c.is_ascii_graphic() && c != ':');
+        let address =
+            self.address.parse::<Address>().map_err(|error| invalid("login", error.to_string()))?;
+        let is_user = |user: &String| {
+            user.len() <= USER_BYTES_MAX && user.chars().all(|c| c.is_ascii_graphic() && c != ':')
+        };
         let why = match address.transport() {
             Transport::File => "a local path needs none",
-            Transport::Ssh if self.user.is_some() => "ssh takes its user from the address; write `USER@HOST`",
-            Transport::Ssh if self.host_keys.is_empty() => "ssh needs the keys of the host; `ssh-keyscan HOST` prints them",
-            Transport::Ssh if !self.host_keys.iter().all(|key| is_host_key(key)) => "write each host key as `ssh-ed25519 AAAA…`",
+            Transport::Ssh if self.user.is_some() => {
+                "ssh takes its user from the address; write `USER@HOST`"
+            }
+            Transport::Ssh if self.host_keys.is_empty() => {
+                "ssh needs the keys of the host; `ssh-keyscan HOST` prints them"
+            }
+            Transport::Ssh if !self.host_keys.iter().all(|key| is_host_key(key)) => {
+                "write each host key as `ssh-ed25519 AAAA…`"
+            }
             Transport::Ssh if self.host_keys.concat().len() > HOST_KEYS_BYTES_MAX => {
                 "too many host keys; give those of this host"
             }
             Transport::Ssh => return Ok(()),
             _ if !self.host_keys.is_empty() => "only an ssh address has host keys",
-            _ if !self.user.iter().all(is_user) => "a user name is short, and has no colon or space",
+            _ if !self.user.iter().all(is_user) => {
+                "a user name is short, and has no colon or space"
+            }
             _ => return Ok(()),
         };
         Err(invalid("login", why.to_owned()))
@@ -35,11 +46,13 @@ impl GitLogin {
 
 fn is_host_key(text: &str) -> bool {
     let is_word = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_graphic());
-    text.split_once(' ').is_some_and(|(kind, key)| is_word(kind) && is_word(key) && key.starts_with("AAAA"))
+    text.split_once(' ')
+        .is_some_and(|(kind, key)| is_word(kind) && is_word(key) && key.starts_with("AAAA"))
 }
 
 impl SourceAccessEdit {
-    /// Checks the texts, also before they are proposed: the log keeps what is refused, and an address may hold a password.
+    /// Checks the texts, also before they are proposed: the log keeps what is refused, and an
+    /// address may hold a password.
     ///
     /// # Errors
     /// A rejection that repeats none of them.
@@ -56,7 +69,9 @@ impl SourceAccess {
         edit.check()?;
         if let Some(address) = edit.logout {
             let index = self.logins.iter().position(|login| login.address == address);
-            self.logins.remove(index.ok_or_else(|| invalid("logout", format!("the pipeline has no login for {address}")))?);
+            self.logins.remove(index.ok_or_else(|| {
+                invalid("logout", format!("the pipeline has no login for {address}"))
+            })?);
         }
         if let Some(login) = edit.login {
             match self.logins.binary_search_by(|other| other.address.cmp(&login.address)) {
@@ -64,11 +79,14 @@ impl SourceAccess {
                 Err(index) => self.logins.insert(index, login),
             }
         }
-        self.submodule_repositories = edit.submodule_repositories.unwrap_or(self.submodule_repositories);
+        self.submodule_repositories =
+            edit.submodule_repositories.unwrap_or(self.submodule_repositories);
         if self.logins.len() > LOGINS_MAX || self.submodule_repositories.len() > REPOSITORIES_MAX {
             return Err(invalid(
                 "access",
-                format!("at most {LOGINS_MAX} logins and {REPOSITORIES_MAX} repositories can be named"),
+                format!(
+                    "at most {LOGINS_MAX} logins and {REPOSITORIES_MAX} repositories can be named"
+                ),
             ));
         }
         Ok(self)
@@ -81,8 +99,14 @@ mod tests {
     use super::*;
 
     fn login(address: &str, user: Option<&str>, host_key: Option<&str>) -> SourceAccessEdit {
-        let (user, host_keys) = (user.map(str::to_owned), Vec::from_iter(host_key.map(str::to_owned)));
-        let login = GitLogin { address: address.to_owned(), secret: "key".parse().unwrap(), user, host_keys };
+        let (user, host_keys) =
+            (user.map(str::to_owned), Vec::from_iter(host_key.map(str::to_owned)));
+        let login = GitLogin {
+            address: address.to_owned(),
+            secret: "key".parse().unwrap(),
+            user,
+            host_keys,
+        };
         SourceAccessEdit { login: Some(login), ..SourceAccessEdit::default() }
     }
 
@@ -106,11 +130,20 @@ mod tests {
     #[test]
     fn access_is_accepted_up_to_its_bounds() {
         let user = |bytes: usize| vec![login("https://h", Some(&"a".repeat(bytes)), None)];
-        let host_key = |bytes: usize| vec![login("git@h:team", None, Some(&format!("{:A<bytes$}", "ssh-rsa ")))];
-        let logins = |count: usize| Vec::from_iter((0..count).map(|number| login(&format!("https://h/{number}"), None, None)));
+        let host_key = |bytes: usize| {
+            vec![login("git@h:team", None, Some(&format!("{:A<bytes$}", "ssh-rsa ")))]
+        };
+        let logins = |count: usize| {
+            Vec::from_iter(
+                (0..count).map(|number| login(&format!("https://h/{number}"), None, None)),
+            )
+        };
         let repositories = |count: usize| {
             let names = (0..count).map(|number| format!("lib-{number}").parse().unwrap());
-            vec![SourceAccessEdit { submodule_repositories: Some(names.collect()), ..SourceAccessEdit::default() }]
+            vec![SourceAccessEdit {
+                submodule_repositories: Some(names.collect()),
+                ..SourceAccessEdit::default()
+            }]
         };
         for (what, at_bound, beyond) in [
             ("user", user(USER_BYTES_MAX), user(USER_BYTES_MAX + 1)),
@@ -118,18 +151,24 @@ mod tests {
             ("logins", logins(LOGINS_MAX), logins(LOGINS_MAX + 1)),
             ("repositories", repositories(REPOSITORIES_MAX), repositories(REPOSITORIES_MAX + 1)),
         ] {
-            let results = [at_bound, beyond].map(|all| all.into_iter().try_fold(SourceAccess::default(), SourceAccess::edited));
+            let results = [at_bound, beyond]
+                .map(|all| all.into_iter().try_fold(SourceAccess::default(), SourceAccess::edited));
             assert_eq!(results.map(|result| result.is_ok()), [true, false], "{what}");
         }
     }
 
     #[test]
     fn login_with_the_longest_address_applies_until_it_is_removed() {
-        let edits = ["https://h/a/b", "https://h/a", "https://h/a"].map(|address| login(address, None, None));
-        let access = edits.into_iter().try_fold(SourceAccess::default(), SourceAccess::edited).unwrap();
+        let edits = ["https://h/a/b", "https://h/a", "https://h/a"]
+            .map(|address| login(address, None, None));
+        let access =
+            edits.into_iter().try_fold(SourceAccess::default(), SourceAccess::edited).unwrap();
         assert_eq!((access.logins.len(), access.login_for("https://h/ab")), (2, None));
         assert_eq!(access.login_for("https://h/a/b/c").unwrap().address, "https://h/a/b");
-        let logout = SourceAccessEdit { logout: Some("https://h/a/b".to_owned()), ..SourceAccessEdit::default() };
+        let logout = SourceAccessEdit {
+            logout: Some("https://h/a/b".to_owned()),
+            ..SourceAccessEdit::default()
+        };
         let access = access.edited(logout.clone()).unwrap();
         assert_eq!(access.login_for("https://h/a/b/c").unwrap().address, "https://h/a");
         assert!(access.edited(logout).is_err());

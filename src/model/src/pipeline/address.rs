@@ -1,5 +1,6 @@
-//! Addresses of repositories that Groundswell does not host. Only a spelling that git, curl and ssh all read the same way passes, so that
-//! an operator's rule about a prefix holds. Knows nothing of which addresses an operator allows.
+//! Addresses of repositories that Groundswell does not host. Only a spelling that git, curl and ssh
+//! all read the same way passes, so that an operator's rule about a prefix holds. Knows nothing of
+//! which addresses an operator allows.
 
 use std::{fmt, net::Ipv6Addr, str::FromStr};
 
@@ -31,9 +32,13 @@ impl Transport {
 /// Reason why a text is no address. It never repeats the text, which may hold a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    #[error("it is not a repository's address, such as `https://host/team/shop.git` or `git@host:team/shop.git`")]
+    #[error(
+        "it is not a repository's address, such as `https://host/team/shop.git` or `git@host:team/shop.git`"
+    )]
     Malformed,
-    #[error("it holds credentials, which every viewer would see; remove them, and use `swell pipeline edit --login` instead")]
+    #[error(
+        "it holds credentials, which every viewer would see; remove them, and use `swell pipeline edit --login` instead"
+    )]
     Credentials,
 }
 
@@ -57,10 +62,13 @@ impl Address {
 
     /// The host, with its port if one is written; empty for a path.
     pub fn host(&self) -> &str {
-        split(&self.text).and_then(|(_, authority, _)| authority.rsplit('@').next()).unwrap_or_default()
+        split(&self.text)
+            .and_then(|(_, authority, _)| authority.rsplit('@').next())
+            .unwrap_or_default()
     }
 
-    /// The address that `url` means in this repository's `.gitmodules`. Unlike in git, `../` never leads to another host.
+    /// The address that `url` means in this repository's `.gitmodules`. Unlike in git, `../` never
+    /// leads to another host.
     pub(super) fn join(&self, mut url: &str) -> Result<Self, AddressError> {
         if !url.starts_with("./") && !url.starts_with("../") {
             return url.parse();
@@ -80,14 +88,20 @@ impl Address {
     /// The host without user and port, and the path there.
     pub(crate) fn host_and_path(&self) -> (&str, &str) {
         let host = self.host().rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-        (host.map_or(self.host(), |(host, _)| host), split(&self.text).map_or("", |(.., path)| path))
+        (
+            host.map_or(self.host(), |(host, _)| host),
+            split(&self.text).map_or("", |(.., path)| path),
+        )
     }
 
-    /// Whether it is `prefix` or lies below it, by whole names: `https://host/team` has neither `https://host/teams` nor
-    /// `https://host/team.evil` below it.
+    /// Whether it is `prefix` or lies below it, by whole names: `https://host/team` has neither
+    /// `https://host/teams` nor `https://host/team.evil` below it.
     pub fn is_below(&self, prefix: &Address) -> bool {
-        let is_whole = |rest: &str| rest.is_empty() || rest.starts_with('/') || prefix.text.ends_with(['/', ':']);
-        self.transport == prefix.transport && self.text.strip_prefix(&prefix.text).is_some_and(is_whole)
+        let is_whole = |rest: &str| {
+            rest.is_empty() || rest.starts_with('/') || prefix.text.ends_with(['/', ':'])
+        };
+        self.transport == prefix.transport
+            && self.text.strip_prefix(&prefix.text).is_some_and(is_whole)
     }
 }
 
@@ -95,15 +109,22 @@ impl FromStr for Address {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let text = text.strip_prefix("file://").filter(|path| path.starts_with('/')).unwrap_or(text);
+        let text =
+            text.strip_prefix("file://").filter(|path| path.starts_with('/')).unwrap_or(text);
         let (transport, authority, path) = split(text).ok_or(AddressError::Malformed)?;
         let host = match authority.rsplit_once('@') {
             Some((user, host)) if transport == Transport::Ssh && is_name(user) => host,
             Some(_) => return Err(AddressError::Credentials),
             None => authority,
         };
-        let is_good = text.len() <= ADDRESS_BYTES_MAX && (transport == Transport::File || is_host(host)) && is_path(path);
-        if is_good { Ok(Self { transport, text: text.to_owned() }) } else { Err(AddressError::Malformed) }
+        let is_good = text.len() <= ADDRESS_BYTES_MAX
+            && (transport == Transport::File || is_host(host))
+            && is_path(path);
+        if is_good {
+            Ok(Self { transport, text: text.to_owned() })
+        } else {
+            Err(AddressError::Malformed)
+        }
     }
 }
 
@@ -121,27 +142,38 @@ fn split(text: &str) -> Option<(Transport, &str, &str)> {
     let Some((scheme, rest)) = text.split_once("://") else {
         return text.split_once(':').map(|(authority, path)| (Transport::Ssh, authority, path));
     };
-    let transport = [Transport::Https, Transport::Ssh, Transport::Http].into_iter().find(|known| known.name() == scheme)?;
+    let transport = [Transport::Https, Transport::Ssh, Transport::Http]
+        .into_iter()
+        .find(|known| known.name() == scheme)?;
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     Some((transport, authority, path))
 }
 
 /// Whether it can be a user or a host, and no option of ssh.
 fn is_name(name: &str) -> bool {
-    !name.is_empty() && !name.starts_with('-') && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    !name.is_empty()
+        && !name.starts_with('-')
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
 fn is_host(text: &str) -> bool {
-    let host = text.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(text, |(host, _)| host);
+    let host = text
+        .rsplit_once(':')
+        .filter(|(_, port)| port.parse::<u16>().is_ok())
+        .map_or(text, |(host, _)| host);
     let in_brackets = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     is_name(host) || in_brackets.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
 }
 
-/// Whether a path leads nowhere but down. Of escapes only the space passes, which some forges have in names; `:` would name a helper program.
+/// Whether a path leads nowhere but down. Of escapes only the space passes, which some forges have
+/// in names; `:` would name a helper program.
 fn is_path(path: &str) -> bool {
     !path.starts_with('-')
         && path.split('/').all(|part| !matches!(part, "." | ".."))
-        && path.split("%20").flat_map(str::chars).all(|c| c.is_alphanumeric() || "/._-~+".contains(c))
+        && path
+            .split("%20")
+            .flat_map(str::chars)
+            .all(|c| c.is_alphanumeric() || "/._-~+".contains(c))
 }
 
 #[cfg(test)]
@@ -165,9 +197,32 @@ mod tests {
 
     #[test]
     fn address_that_runs_a_program_leaves_its_prefix_or_holds_credentials_is_refused() {
-        let programs = ["ext::sh -c id", "ext::id", "fd::17", "--upload-pack=x", "ssh://-oProxyCommand=id/x", "host:-x"];
-        let escapes = ["/srv/../etc", "https://h/a/%2e%2e/b", "https://h/a/..;/b", "https://h/a\\..", "https://h/x?token=1"];
-        let others = ["", "../x", "a/b:c", "git://h/x", "file://h/x", "HTTP://h/x", "https:///x", "https://h/a\nb", "u:p@h:x"];
+        let programs = [
+            "ext::sh -c id",
+            "ext::id",
+            "fd::17",
+            "--upload-pack=x",
+            "ssh://-oProxyCommand=id/x",
+            "host:-x",
+        ];
+        let escapes = [
+            "/srv/../etc",
+            "https://h/a/%2e%2e/b",
+            "https://h/a/..;/b",
+            "https://h/a\\..",
+            "https://h/x?token=1",
+        ];
+        let others = [
+            "",
+            "../x",
+            "a/b:c",
+            "git://h/x",
+            "file://h/x",
+            "HTTP://h/x",
+            "https:///x",
+            "https://h/a\nb",
+            "u:p@h:x",
+        ];
         for text in programs.iter().chain(&escapes).chain(&others) {
             assert_eq!(text.parse::<Address>(), Err(AddressError::Malformed), "{text}");
         }
@@ -178,8 +233,12 @@ mod tests {
 
     #[test]
     fn prefix_matches_whole_names() {
-        let is_below = |text: &str, prefix: &str| text.parse::<Address>().unwrap().is_below(&prefix.parse().unwrap());
-        assert!(is_below("https://h/a/x", "https://h/a") && is_below("https://h/a/x", "https://h/"));
+        let is_below = |text: &str, prefix: &str| {
+            text.parse::<Address>().unwrap().is_below(&prefix.parse().unwrap())
+        };
+        assert!(
+            is_below("https://h/a/x", "https://h/a") && is_below("https://h/a/x", "https://h/")
+        );
         assert!(is_below("git@h:a/x", "git@h:") && is_below("file:///srv/x", "/srv/x"));
         for other in ["https://h.evil/x", "https://h:444/x", "http://h/x"] {
             assert!(!is_below(other, "https://h"), "{other}");

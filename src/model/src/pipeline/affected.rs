@@ -1,5 +1,6 @@
-//! Decides which pipeline files of a repository a push concerns: by their path filters, and by those of the files that they depend on. In
-//! doubt it concerns them, since an unneeded build harms less than a missing one. Knows nothing of git.
+//! Decides which pipeline files of a repository a push concerns: by their path filters, and by
+//! those of the files that they depend on. In doubt it concerns them, since an unneeded build harms
+//! less than a missing one. Knows nothing of git.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,8 @@ use crate::{
     pipeline_file::{PathFilter, PipelineFile},
 };
 
-/// The most times that files are read for a push: once, and once for each level of dependencies that have no pipeline.
+/// The most times that files are read for a push: once, and once for each level of dependencies
+/// that have no pipeline.
 const ROUNDS_MAX: usize = 16;
 
 /// The most bytes of such dependencies that are parsed, and the most of them that are read.
@@ -22,7 +24,8 @@ const DEPENDENCIES_MAX: usize = 500;
 /// The pipeline files at a pushed commit, as far as they were read.
 #[derive(Debug, Default)]
 pub struct AffectedFiles {
-    /// Paths that differ from the last considered commit. None if they are not known, as after a forced push.
+    /// Paths that differ from the last considered commit. None if they are not known, as after a
+    /// forced push.
     changed: Option<Vec<String>>,
     /// The files of pipelines, with the resources that they ask for once they are found.
     wanted: BTreeMap<String, Option<Resources>>,
@@ -52,21 +55,28 @@ impl AffectedFiles {
     /// The paths to read next, each once. None when there is enough to decide on.
     pub fn take_unread(&mut self) -> Option<Vec<String>> {
         self.rounds += 1;
-        (self.rounds <= ROUNDS_MAX && !self.unread.is_empty()).then(|| std::mem::take(&mut self.unread))
+        (self.rounds <= ROUNDS_MAX && !self.unread.is_empty())
+            .then(|| std::mem::take(&mut self.unread))
     }
 
     /// Takes in a file that was found.
     pub fn add(&mut self, path: &str, file: PushedFile<'_>) {
         let parsed = match file {
             PushedFile::TooLarge => None,
-            PushedFile::Text(text) if self.wanted.contains_key(path) => PipelineFile::parse(text).ok(),
+            PushedFile::Text(text) if self.wanted.contains_key(path) => {
+                PipelineFile::parse(text).ok()
+            }
             PushedFile::Text(text) => {
                 self.dependency_bytes += text.len();
-                (self.dependency_bytes <= DEPENDENCY_BYTES_MAX).then(|| PipelineFile::parse(text).ok()).flatten()
+                (self.dependency_bytes <= DEPENDENCY_BYTES_MAX)
+                    .then(|| PipelineFile::parse(text).ok())
+                    .flatten()
             }
         };
         if let Some(resources) = self.wanted.get_mut(path) {
-            *resources = Some(parsed.as_ref().map(|file| Resources::asked_by(&file.build)).unwrap_or_default());
+            *resources = Some(
+                parsed.as_ref().map(|file| Resources::asked_by(&file.build)).unwrap_or_default(),
+            );
         }
         // The build of an invalid file fails with the reason, where people look for it.
         let (Some(file), Some(changed)) = (parsed, &self.changed) else { return };
@@ -77,7 +87,8 @@ impl AffectedFiles {
             steps = self.dependency_steps;
         }
         // The file says how to build and what to run, so it counts as one of its own `paths`.
-        let is_itself_changed = || changed.iter().any(|changed| changed == path) && !filter.ignores(path);
+        let is_itself_changed =
+            || changed.iter().any(|changed| changed == path) && !filter.ignores(path);
         if steps > PathFilter::STEPS_MAX || filter.concerns(changed) || is_itself_changed() {
             return;
         }
@@ -96,13 +107,22 @@ impl AffectedFiles {
     /// The decision for each file of a pipeline.
     pub fn decisions(self) -> BTreeMap<String, PushDecision> {
         let Self { wanted, dependents, mut unmatched, .. } = self;
-        let mut concerned: Vec<&String> = dependents.keys().filter(|path| !unmatched.contains(*path)).collect();
+        let mut concerned: Vec<&String> =
+            dependents.keys().filter(|path| !unmatched.contains(*path)).collect();
         while let Some(path) = concerned.pop() {
-            concerned.extend(dependents.get(path).into_iter().flatten().filter(|dependent| unmatched.remove(*dependent)));
+            concerned.extend(
+                dependents
+                    .get(path)
+                    .into_iter()
+                    .flatten()
+                    .filter(|dependent| unmatched.remove(*dependent)),
+            );
         }
         let decide = |(path, resources): (String, Option<Resources>)| match resources {
             None => (path, PushDecision::Skip(SkipReason::NoPipelineFile)),
-            Some(_) if unmatched.contains(&path) => (path, PushDecision::Skip(SkipReason::NoMatchingPath)),
+            Some(_) if unmatched.contains(&path) => {
+                (path, PushDecision::Skip(SkipReason::NoMatchingPath))
+            }
             Some(resources) => (path, PushDecision::Build(resources)),
         };
         wanted.into_iter().map(decide).collect()
@@ -121,11 +141,13 @@ mod tests {
     use crate::units::ByteSize;
 
     #[test]
-    fn push_is_built_when_its_filter_cannot_be_evaluated_and_skipped_when_it_does_not_concern_the_pipeline() {
+    fn push_is_built_when_its_filter_cannot_be_evaluated_and_skipped_when_it_does_not_concern_the_pipeline()
+     {
         let file = "paths = [\"services/shop/**\"]\n[build]\nrun = \"make\"\ncpu = 1.5\nmemory = \"2GiB\"\n";
         let asked = PushDecision::Build(Resources { cpu_millis: 1500, memory: ByteSize(2 << 30) });
         let decide = |file, changed: Option<&[&str]>| {
-            let changed: Option<Vec<String>> = changed.map(|paths| paths.iter().map(|path| (*path).to_owned()).collect());
+            let changed: Option<Vec<String>> =
+                changed.map(|paths| paths.iter().map(|path| (*path).to_owned()).collect());
             let mut affected = AffectedFiles::new(["a".to_owned()].into(), changed);
             affected.add("a", file);
             affected.decisions().remove("a").unwrap()
@@ -135,7 +157,10 @@ mod tests {
         assert_eq!(decide(file, None), asked);
         assert_eq!(decide(file, Some(&["README"])), PushDecision::Skip(SkipReason::NoMatchingPath));
         for unreadable in [PushedFile::Text("memoy = 1"), PushedFile::TooLarge] {
-            assert_eq!(decide(unreadable, Some(&["README"])), PushDecision::Build(Resources::default()));
+            assert_eq!(
+                decide(unreadable, Some(&["README"])),
+                PushDecision::Build(Resources::default())
+            );
         }
         assert_eq!(
             AffectedFiles::new(["a".to_owned()].into(), None).decisions()["a"],
@@ -146,8 +171,11 @@ mod tests {
     #[test]
     fn change_of_a_pipeline_file_concerns_it_unless_it_is_ignored() {
         let is_built = |ignored: &str, changed: &str| {
-            let mut affected = AffectedFiles::new(["shop.toml".to_owned()].into(), Some(vec![changed.to_owned()]));
-            let text = format!("paths = ['shop/**']\npaths_ignore = ['{ignored}']\ndepends_on = ['money.toml']");
+            let mut affected =
+                AffectedFiles::new(["shop.toml".to_owned()].into(), Some(vec![changed.to_owned()]));
+            let text = format!(
+                "paths = ['shop/**']\npaths_ignore = ['{ignored}']\ndepends_on = ['money.toml']"
+            );
             affected.add("shop.toml", PushedFile::Text(&text));
             affected.add("money.toml", PushedFile::Text("paths = ['money/**']"));
             matches!(affected.decisions()["shop.toml"], PushDecision::Build(_))
@@ -158,16 +186,22 @@ mod tests {
         assert!(!is_built("*.toml", "shop.toml"));
     }
 
-    /// Whether the first of numbered files is built after a change of the folder `changed`, and the number of files that were read.
+    /// Whether the first of numbered files is built after a change of the folder `changed`, and the
+    /// number of files that were read.
     fn is_built(graph: &[BTreeSet<usize>], changed: usize) -> (bool, usize) {
-        let (mut affected, mut reads) =
-            (AffectedFiles::new(["0".to_owned()].into(), Some(vec![format!("d{changed}/main.c")])), 0);
+        let (mut affected, mut reads) = (
+            AffectedFiles::new(["0".to_owned()].into(), Some(vec![format!("d{changed}/main.c")])),
+            0,
+        );
         while let Some(paths) = affected.take_unread() {
             assert!(!paths.is_empty(), "git is asked for nothing");
             for path in paths {
                 let Some(others) = graph.get(path.parse::<usize>().unwrap()) else { continue };
                 let others: Vec<String> = others.iter().map(usize::to_string).collect();
-                affected.add(&path, PushedFile::Text(&format!("paths = ['d{path}/**']\ndepends_on = {others:?}")));
+                affected.add(
+                    &path,
+                    PushedFile::Text(&format!("paths = ['d{path}/**']\ndepends_on = {others:?}")),
+                );
                 reads += 1;
             }
         }
@@ -178,11 +212,15 @@ mod tests {
     fn dependencies_that_are_too_deep_or_too_many_are_not_read_and_the_push_is_built() {
         let chain: Vec<BTreeSet<usize>> = (0..100).map(|file| [(file + 1) % 100].into()).collect();
         assert_eq!(is_built(&chain, 9999), (true, ROUNDS_MAX));
-        let tree: Vec<BTreeSet<usize>> =
-            (0..1000).map(|file| (1..=10).map(|child| (file * 10 + child) % 1000).collect()).collect();
+        let tree: Vec<BTreeSet<usize>> = (0..1000)
+            .map(|file| (1..=10).map(|child| (file * 10 + child) % 1000).collect())
+            .collect();
         assert_eq!(is_built(&tree, 9999), (true, 1 + DEPENDENCIES_MAX));
         for path in ["../a", "/a", ":(top)a", "libs/*"] {
-            assert_eq!(PipelineFile::parse(&format!("depends_on = ['{path}']")).unwrap_err()[0].code, "bad_path");
+            assert_eq!(
+                PipelineFile::parse(&format!("depends_on = ['{path}']")).unwrap_err()[0].code,
+                "bad_path"
+            );
         }
     }
 
@@ -190,7 +228,10 @@ mod tests {
     fn push_is_built_when_dependencies_have_too_many_bytes_and_files_of_pipelines_do_not_count() {
         let money = "paths = ['money/**']";
         let is_built = |other: &str, bytes| {
-            let mut affected = AffectedFiles::new(["blog", "shop"].map(String::from).into(), Some(vec!["README".to_owned()]));
+            let mut affected = AffectedFiles::new(
+                ["blog", "shop"].map(String::from).into(),
+                Some(vec!["README".to_owned()]),
+            );
             affected.add(other, PushedFile::Text(&" ".repeat(bytes)));
             affected.add("shop", PushedFile::Text("paths = ['shop/**']\ndepends_on = ['money']"));
             affected.add("money", PushedFile::Text(money));
@@ -206,9 +247,14 @@ mod tests {
         // 256 bytes of globs for each of 4 MiB of paths are 2^30 steps.
         let text = format!("paths = ['*.{}']", "x".repeat(254));
         for (paths, is_built) in [(4096, false), (4097, true)] {
-            let mut affected = AffectedFiles::new(["shop".to_owned()].into(), Some(vec!["a".repeat(1024); paths]));
+            let mut affected =
+                AffectedFiles::new(["shop".to_owned()].into(), Some(vec!["a".repeat(1024); paths]));
             affected.add("shop", PushedFile::Text(&text));
-            assert_eq!(matches!(affected.decisions()["shop"], PushDecision::Build(_)), is_built, "{paths}");
+            assert_eq!(
+                matches!(affected.decisions()["shop"], PushDecision::Build(_)),
+                is_built,
+                "{paths}"
+            );
         }
     }
 
@@ -216,7 +262,8 @@ mod tests {
     fn globs_that_could_take_too_long_are_not_matched_and_the_push_is_built() {
         let slow = |length| format!("paths = ['*q{}']", "?".repeat(length));
         let is_built = |files: &[String]| {
-            let mut affected = AffectedFiles::new(["0".to_owned()].into(), Some(vec!["a".repeat(1000); 3000]));
+            let mut affected =
+                AffectedFiles::new(["0".to_owned()].into(), Some(vec!["a".repeat(1000); 3000]));
             for (path, text) in files.iter().enumerate() {
                 affected.add(&path.to_string(), PushedFile::Text(text));
             }
@@ -224,7 +271,11 @@ mod tests {
         };
         assert!(is_built(&[slow(400)]));
         assert!(!is_built(&["paths = ['x']\ndepends_on = ['1']".to_owned(), slow(200)]));
-        assert!(is_built(&["paths = ['x']\ndepends_on = ['1', '2']".to_owned(), slow(200), slow(200)]));
+        assert!(is_built(&[
+            "paths = ['x']\ndepends_on = ['1', '2']".to_owned(),
+            slow(200),
+            slow(200)
+        ]));
     }
 
     proptest! {

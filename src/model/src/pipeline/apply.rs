@@ -9,8 +9,8 @@ use crate::{
     event::{DataKey, EventKind, Subject},
     ids::{BuildId, PipelineName},
     pipeline::{
-        Address, CONCURRENCY_MAX, ConsideredRef, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX,
-        SkipReason, Source, considered_key,
+        Address, CONCURRENCY_MAX, ConsideredRef, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX,
+        Retention, SKIPPED_AT_ONCE_MAX, SkipReason, Source, considered_key,
         removal::{changeable, remove, rename, take_considered, take_name},
         scheduling::Scheduling,
         scheduling_apply::edit_scheduling,
@@ -27,7 +27,10 @@ use crate::{
     units::Timestamp,
 };
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &PipelineAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &PipelineAction,
+) -> Result<Subject, RuleError> {
     match action {
         PipelineAction::Create { name, source, file, concurrency, supersede, retention } => {
             let draft = Pipeline {
@@ -57,7 +60,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &PipelineAc
         }
         PipelineAction::Rename { name, to } => rename(context, name, to),
         PipelineAction::Remove { name } => remove(context, name),
-        PipelineAction::SkipPush { git_ref, commit, pipelines } => skip_push(context, git_ref, commit.as_ref(), pipelines),
+        PipelineAction::SkipPush { git_ref, commit, pipelines } => {
+            skip_push(context, git_ref, commit.as_ref(), pipelines)
+        }
     }
 }
 
@@ -68,7 +73,13 @@ fn create<T: Tables>(context: &mut Context<'_, T>, draft: Pipeline) -> Result<Su
     check(context, &draft)?;
     follow_source(context, &draft)?;
     let (created_at, revision) = (context.at, context.index);
-    context.tables.put(&Pipeline { created_at, revision, first_release, next_release: first_release, ..draft })?;
+    context.tables.put(&Pipeline {
+        created_at,
+        revision,
+        first_release,
+        next_release: first_release,
+        ..draft
+    })?;
     context.event(subject.clone(), EventKind::PipelineCreated);
     context.created.push(subject.clone());
     Ok(subject)
@@ -96,16 +107,25 @@ fn check<T: Tables>(context: &Context<'_, T>, draft: &Pipeline) -> Result<(), Ru
 
 fn check_retention(retention: Retention) -> Result<(), RuleError> {
     if retention.releases < FORMER_RELEASES_KEPT as u32 {
-        let least = format!("at least {FORMER_RELEASES_KEPT} releases must be kept, or there is nothing to roll back to");
+        let least = format!(
+            "at least {FORMER_RELEASES_KEPT} releases must be kept, or there is nothing to roll back to"
+        );
         return Err(invalid("retention", least));
     }
     if retention.releases > RETAINED_RELEASES_MAX {
-        return Err(invalid("retention", format!("at most {RETAINED_RELEASES_MAX} releases can be kept")));
+        return Err(invalid(
+            "retention",
+            format!("at most {RETAINED_RELEASES_MAX} releases can be kept"),
+        ));
     }
     Ok(())
 }
 
-fn edit<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName, edit: PipelineEdit) -> Result<Subject, RuleError> {
+fn edit<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &PipelineName,
+    edit: PipelineEdit,
+) -> Result<Subject, RuleError> {
     let before = changeable(context, name)?;
     let mut after = Pipeline {
         source: edit.source.unwrap_or_else(|| before.source.clone()),
@@ -162,7 +182,10 @@ fn check_file(file: &str) -> Result<(), RuleError> {
     if is_repository_path(file) {
         return Ok(());
     }
-    Err(invalid("file", format!("`{file}` is not a path within the repository, such as `services/shop/swell.toml`")))
+    Err(invalid(
+        "file",
+        format!("`{file}` is not a path within the repository, such as `services/shop/swell.toml`"),
+    ))
 }
 
 fn skip_push<T: Tables>(
@@ -172,7 +195,10 @@ fn skip_push<T: Tables>(
     pipelines: &BTreeMap<PipelineName, SkipReason>,
 ) -> Result<Subject, RuleError> {
     if pipelines.len() > SKIPPED_AT_ONCE_MAX {
-        return Err(invalid("pipelines", format!("at most {SKIPPED_AT_ONCE_MAX} can skip a push at once")));
+        return Err(invalid(
+            "pipelines",
+            format!("at most {SKIPPED_AT_ONCE_MAX} can skip a push at once"),
+        ));
     }
     let mut subject = Subject::Cluster;
     for (name, reason) in pipelines {
@@ -191,7 +217,8 @@ fn skip_push<T: Tables>(
     Ok(subject)
 }
 
-/// Records that `git_ref` was considered at `commit`, or that it was deleted. Returns whether the ref has moved.
+/// Records that `git_ref` was considered at `commit`, or that it was deleted. Returns whether the
+/// ref has moved.
 pub(crate) fn consider<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
@@ -208,15 +235,26 @@ pub(crate) fn consider<T: Tables>(
         context.tables.delete::<ConsideredRef>(&ref_key)?;
         return Ok(true);
     };
-    let is_reset = context.tables.get::<BuildByCommit>(&BuildByCommit::key_of(pipeline, commit, git_ref))?.is_some();
+    let is_reset = context
+        .tables
+        .get::<BuildByCommit>(&BuildByCommit::key_of(pipeline, commit, git_ref))?
+        .is_some();
     let (before_skips, deploys_from) = match (before, skipped) {
-        (Some(before), Some(SkipReason::NoMatchingPath)) => {
-            (if before.skipped.is_none() { Some(before.commit) } else { before.before_skips }, before.deploys_from)
-        }
+        (Some(before), Some(SkipReason::NoMatchingPath)) => (
+            if before.skipped.is_none() { Some(before.commit) } else { before.before_skips },
+            before.deploys_from,
+        ),
         (Some(before), None) if !is_reset => (None, before.deploys_from),
         _ => (None, BuildId(context.cluster.next_build)),
     };
     let (pipeline, git_ref, commit) = (pipeline.clone(), git_ref.to_owned(), commit.clone());
-    context.tables.put(&ConsideredRef { pipeline, git_ref, commit, skipped, before_skips, deploys_from })?;
+    context.tables.put(&ConsideredRef {
+        pipeline,
+        git_ref,
+        commit,
+        skipped,
+        before_skips,
+        deploys_from,
+    })?;
     Ok(true)
 }

@@ -15,6 +15,6 @@ pub mod submodule;
 pub use self::access::{GitLogin, OpenLogins, SourceAccess, SourceAccessEdit};
 pub use self::address::{Address, AddressError, Transport};
 pub use self::state::{
-    CONCURRENCY_MAX, ConsideredRef, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX, SkipReason,
-    Source, considered_key,
+    CONCURRENCY_MAX, ConsideredRef, Pipeline, PipelineEdit, RETAINED_RELEASES_MAX, Retention,
+    SKIPPED_AT_ONCE_MAX, SkipReason, Source, considered_key,
 };

@@ -1,4 +1,5 @@
-//! Decides which refs of a hosted repository a pipeline has still to consider, and whether a push to one is built.
+//! Decides which refs of a hosted repository a pipeline has still to consider, and whether a push
+//! to one is built.
 
 use std::collections::BTreeMap;
 
@@ -34,28 +35,46 @@ pub enum PushDecision {
     Skip(SkipReason),
 }
 
-/// Returns the branches among `refs` that moved since they were considered, and those that were deleted.
+/// Returns the branches among `refs` that moved since they were considered, and those that were
+/// deleted.
 pub fn moved_refs(considered: &[ConsideredRef], refs: &[Ref]) -> Vec<MovedRef> {
-    let considered: BTreeMap<&String, &CommitId> = considered.iter().map(|seen| (&seen.git_ref, &seen.commit)).collect();
+    let considered: BTreeMap<&String, &CommitId> =
+        considered.iter().map(|seen| (&seen.git_ref, &seen.commit)).collect();
     let is_branch = |kept: &&Ref| kept.name.starts_with("refs/heads/");
-    let branches: BTreeMap<&String, &Ref> = refs.iter().filter(is_branch).map(|kept| (&kept.name, kept)).collect();
-    let changed = branches.values().filter(|kept| considered.get(&kept.name) != Some(&&kept.commit));
+    let branches: BTreeMap<&String, &Ref> =
+        refs.iter().filter(is_branch).map(|kept| (&kept.name, kept)).collect();
+    let changed =
+        branches.values().filter(|kept| considered.get(&kept.name) != Some(&&kept.commit));
     let changed = changed.map(|kept| {
         let old = considered.get(&kept.name).map(|commit| (*commit).clone());
-        MovedRef { git_ref: kept.name.clone(), old, new: Some((kept.commit.clone(), kept.moved_by.clone())) }
+        MovedRef {
+            git_ref: kept.name.clone(),
+            old,
+            new: Some((kept.commit.clone(), kept.moved_by.clone())),
+        }
     });
     let gone = considered.iter().filter(|(name, _)| !branches.contains_key(*name));
-    let gone = gone.map(|(name, old)| MovedRef { git_ref: (*name).clone(), old: Some((*old).clone()), new: None });
+    let gone = gone.map(|(name, old)| MovedRef {
+        git_ref: (*name).clone(),
+        old: Some((*old).clone()),
+        new: None,
+    });
     changed.chain(gone).collect()
 }
 
-/// Returns the full name of the branch whose pushes and builds go before the others of `pipeline`: the default one of its repository, if that is known.
+/// Returns the full name of the branch whose pushes and builds go before the others of `pipeline`:
+/// the default one of its repository, if that is known.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn default_ref(tables: &impl ReadTables, pipeline: &Pipeline) -> Result<Option<String>, TablesError> {
+pub fn default_ref(
+    tables: &impl ReadTables,
+    pipeline: &Pipeline,
+) -> Result<Option<String>, TablesError> {
     let Source::Hosted(name) = &pipeline.source else {
-        return Ok(tables.get::<Trigger>(&key(pipeline.name.as_str()))?.and_then(|trigger| trigger.default_ref));
+        return Ok(tables
+            .get::<Trigger>(&key(pipeline.name.as_str()))?
+            .and_then(|trigger| trigger.default_ref));
     };
     let repository: Option<Repository> = tables.get(&key(name.as_str()))?;
     Ok(repository.map(|repository| format!("refs/heads/{}", repository.default_branch)))
@@ -68,7 +87,8 @@ pub enum PushedFile<'a> {
     Text(&'a str),
 }
 
-/// Decides on a push that is not to be read: a fork's objects reach no server, and no branch waits for them. None: it is read.
+/// Decides on a push that is not to be read: a fork's objects reach no server, and no branch waits
+/// for them. None: it is read.
 pub fn decide_unread_push(git_ref: &str) -> Option<PushDecision> {
     is_fork_ref(git_ref).then(|| PushDecision::Build(Resources::default()))
 }
@@ -109,26 +129,44 @@ mod tests {
 
     fn branch(git_ref: &str, number: u8) -> Ref {
         let (moved_at, moved_by) = (Timestamp(0), ada());
-        Ref { repository: name("shop"), name: git_ref.into(), commit: commit(number), moved_at, moved_by }
+        Ref {
+            repository: name("shop"),
+            name: git_ref.into(),
+            commit: commit(number),
+            moved_at,
+            moved_by,
+        }
     }
 
     #[test]
     fn push_that_cannot_be_read_is_built_after_three_failures() {
-        assert_eq!([1, 2, 3].map(decide_unreadable_push), [None, None, Some(PushDecision::Build(Resources::default()))]);
+        assert_eq!(
+            [1, 2, 3].map(decide_unreadable_push),
+            [None, None, Some(PushDecision::Build(Resources::default()))]
+        );
     }
 
     #[test]
     fn only_push_of_a_fork_is_built_without_being_read() {
-        let decisions = ["refs/pull/7/head", "refs/heads/main", "refs/tags/v1"].map(decide_unread_push);
+        let decisions =
+            ["refs/pull/7/head", "refs/heads/main", "refs/tags/v1"].map(decide_unread_push);
         assert_eq!(decisions, [Some(PushDecision::Build(Resources::default())), None, None]);
     }
 
     #[test]
     fn branch_that_moved_or_is_gone_is_considered_and_others_are_not() {
-        let seen = [seen("refs/heads/same", 1), seen("refs/heads/moved", 2), seen("refs/heads/gone", 3)];
-        let refs =
-            [branch("refs/heads/moved", 4), branch("refs/heads/new", 5), branch("refs/heads/same", 1), branch("refs/tags/v1", 6)];
-        let names: Vec<_> = moved_refs(&seen, &refs).into_iter().map(|moved| (moved.git_ref, moved.old, moved.new)).collect();
+        let seen =
+            [seen("refs/heads/same", 1), seen("refs/heads/moved", 2), seen("refs/heads/gone", 3)];
+        let refs = [
+            branch("refs/heads/moved", 4),
+            branch("refs/heads/new", 5),
+            branch("refs/heads/same", 1),
+            branch("refs/tags/v1", 6),
+        ];
+        let names: Vec<_> = moved_refs(&seen, &refs)
+            .into_iter()
+            .map(|moved| (moved.git_ref, moved.old, moved.new))
+            .collect();
         assert_eq!(
             names,
             [
@@ -142,7 +180,8 @@ mod tests {
     #[test]
     fn each_of_many_branches_is_considered_once() {
         let (mut world, _) = World::with_fleet(0, FILE);
-        let refs: Vec<Ref> = (0..3000).map(|number| branch(&format!("refs/heads/b{number}"), 1)).collect();
+        let refs: Vec<Ref> =
+            (0..3000).map(|number| branch(&format!("refs/heads/b{number}"), 1)).collect();
         for git_ref in &refs {
             let (git_ref, commit) = (git_ref.name.clone(), Some(git_ref.commit.clone()));
             let pipelines = BTreeMap::from([(name("shop"), SkipReason::NoPipelineFile)]);
@@ -151,18 +190,30 @@ mod tests {
         let of_shop = Scan::prefix(key("shop"));
         assert_eq!(moved_refs(&world.tables.scan(&of_shop, SCAN_RECORDS_MAX).unwrap(), &refs), []);
         world.ok(PipelineAction::Remove { name: name("shop") });
-        assert!(world.tables.scan::<ConsideredRef>(&of_shop, 1).unwrap().is_empty(), "nothing stays of a pipeline that is gone");
+        assert!(
+            world.tables.scan::<ConsideredRef>(&of_shop, 1).unwrap().is_empty(),
+            "nothing stays of a pipeline that is gone"
+        );
     }
 
     #[test]
     fn pipelines_skip_a_push_together_and_one_that_was_removed_meanwhile_is_left_out() {
         let (mut world, _) = World::with_fleet(0, FILE);
-        let pipelines = ["gone", "shop"].map(|pipeline| (name(pipeline), SkipReason::NoMatchingPath)).into();
+        let pipelines =
+            ["gone", "shop"].map(|pipeline| (name(pipeline), SkipReason::NoMatchingPath)).into();
         let git_ref = "refs/heads/main".to_owned();
-        let skipped = world.ok(PipelineAction::SkipPush { git_ref, commit: Some(commit(1)), pipelines });
+        let skipped =
+            world.ok(PipelineAction::SkipPush { git_ref, commit: Some(commit(1)), pipelines });
         let subjects: Vec<_> = skipped.events.iter().map(|event| event.subject.clone()).collect();
         assert_eq!(subjects, [Subject::Pipeline(name("shop"))]);
-        let considered: Vec<ConsideredRef> = world.tables.scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();
-        assert_eq!(considered, [ConsideredRef { skipped: Some(SkipReason::NoMatchingPath), ..seen("refs/heads/main", 1) }]);
+        let considered: Vec<ConsideredRef> =
+            world.tables.scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();
+        assert_eq!(
+            considered,
+            [ConsideredRef {
+                skipped: Some(SkipReason::NoMatchingPath),
+                ..seen("refs/heads/main", 1)
+            }]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Takes and gives up the names of pipelines. A rename is a removal with a successor; the history follows in the steps of a [`Cleanup`].
+//! Takes and gives up the names of pipelines. A rename is a removal with a successor; the history
+//! follows in the steps of a [`Cleanup`].
 
 use crate::{
     apply::context::Context,
@@ -32,7 +33,10 @@ pub(super) fn take_name<T: Tables>(tables: &mut T, name: &PipelineName) -> Resul
     Ok(used.next_release)
 }
 
-pub(super) fn remove<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName) -> Result<Subject, RuleError> {
+pub(super) fn remove<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &PipelineName,
+) -> Result<Subject, RuleError> {
     let pipeline = changeable(context, name)?;
     give_up(context, &pipeline, None)?;
     let subject = Subject::Pipeline(pipeline.name);
@@ -40,7 +44,8 @@ pub(super) fn remove<T: Tables>(context: &mut Context<'_, T>, name: &PipelineNam
     Ok(subject)
 }
 
-/// Gives the new name at once what builds and deploys need: settings, considered refs, the retained releases, and quarantines.
+/// Gives the new name at once what builds and deploys need: settings, considered refs, the retained
+/// releases, and quarantines.
 pub(super) fn rename<T: Tables>(
     context: &mut Context<'_, T>,
     name: &PipelineName,
@@ -49,7 +54,8 @@ pub(super) fn rename<T: Tables>(
     let pipeline = changeable(context, name)?;
     let shift = take_name(context.tables, to)?.saturating_sub(pipeline.first_release);
     let successor = Successor { name: to.clone(), shift };
-    let (first_release, next_release) = (pipeline.first_release + shift, pipeline.next_release + shift);
+    let (first_release, next_release) =
+        (pipeline.first_release + shift, pipeline.next_release + shift);
     let default_release = pipeline.default_release.map(|number| number + shift);
     context.tables.put(&Pipeline {
         name: to.clone(),
@@ -83,7 +89,10 @@ pub(super) fn rename<T: Tables>(
 }
 
 /// Reads a pipeline that has the expected revision and all of its history.
-pub(super) fn changeable<T: Tables>(context: &Context<'_, T>, name: &PipelineName) -> Result<Pipeline, RuleError> {
+pub(super) fn changeable<T: Tables>(
+    context: &Context<'_, T>,
+    name: &PipelineName,
+) -> Result<Pipeline, RuleError> {
     let (pipeline, subject) = (context.pipeline(name)?, Subject::Pipeline(name.clone()));
     context.check_revision(&subject, pipeline.revision)?;
     check_cleaned(context.tables, &subject)?;
@@ -91,7 +100,11 @@ pub(super) fn changeable<T: Tables>(context: &Context<'_, T>, name: &PipelineNam
 }
 
 /// Deletes a pipeline that is deployed nowhere, and begins the cleanup of its history.
-fn give_up<T: Tables>(context: &mut Context<'_, T>, pipeline: &Pipeline, successor: Option<Successor>) -> Result<(), RuleError> {
+fn give_up<T: Tables>(
+    context: &mut Context<'_, T>,
+    pipeline: &Pipeline,
+    successor: Option<Successor>,
+) -> Result<(), RuleError> {
     let (name, targets) = (&pipeline.name, context.all_targets());
     hand_over(context.tables, name, successor.as_ref().map(|successor| &successor.name))?;
     take_considered(context.tables, name)?;
@@ -102,22 +115,33 @@ fn give_up<T: Tables>(context: &mut Context<'_, T>, pipeline: &Pipeline, success
     context.tables.delete::<Pipeline>(&pipeline.key())?;
     replace_pipeline(context, name, successor.as_ref().map(|successor| &successor.name))?;
     let renamed = successor.as_ref().map(|successor| &successor.name);
-    task::lifecycle::relocate(context, |at, of| (of == name).then(|| renamed.map(|to| (at.clone(), to.clone()))))?;
+    task::lifecycle::relocate(context, |at, of| {
+        (of == name).then(|| renamed.map(|to| (at.clone(), to.clone())))
+    })?;
     let has_releases = pipeline.next_release > 1;
     if has_releases {
         port_leases::free_all(context.tables, &targets, name)?;
         observed::forget_pipeline(context.tables, &targets, name)?;
-        context.tables.put(&ReleaseNumbers { pipeline: name.clone(), next_release: pipeline.next_release })?;
+        context
+            .tables
+            .put(&ReleaseNumbers { pipeline: name.clone(), next_release: pipeline.next_release })?;
     }
-    if has_releases || !context.tables.scan::<BuildByPipeline>(&Scan::prefix(pipeline.key()), 1)?.is_empty() {
+    if has_releases
+        || !context.tables.scan::<BuildByPipeline>(&Scan::prefix(pipeline.key()), 1)?.is_empty()
+    {
         context.tables.put(&Cleanup { subject: Subject::Pipeline(name.clone()), successor })?;
     }
     Ok(())
 }
 
-/// Deletes the refs that a pipeline has considered, and returns them. The limit on the refs of a repository bounds them.
-pub(super) fn take_considered<T: Tables>(tables: &mut T, name: &PipelineName) -> Result<Vec<ConsideredRef>, TablesError> {
-    let all: Vec<ConsideredRef> = tables.scan(&Scan::prefix(key(name.as_str())), SCAN_RECORDS_MAX)?;
+/// Deletes the refs that a pipeline has considered, and returns them. The limit on the refs of a
+/// repository bounds them.
+pub(super) fn take_considered<T: Tables>(
+    tables: &mut T,
+    name: &PipelineName,
+) -> Result<Vec<ConsideredRef>, TablesError> {
+    let all: Vec<ConsideredRef> =
+        tables.scan(&Scan::prefix(key(name.as_str())), SCAN_RECORDS_MAX)?;
     for considered in &all {
         tables.delete::<ConsideredRef>(&considered.key())?;
     }

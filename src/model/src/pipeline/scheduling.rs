@@ -1,4 +1,5 @@
-//! The settings of a pipeline that say when and where its builds run. They are kept on the server, so that no commit changes them.
+//! The settings of a pipeline that say when and where its builds run. They are kept on the server,
+//! so that no commit changes them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,11 +28,16 @@ pub struct Scheduling {
 }
 
 impl Scheduling {
-    /// The class of the builds of a ref. Tags and pull requests of forks are normal, whatever they are called.
+    /// The class of the builds of a ref. Tags and pull requests of forks are normal, whatever they
+    /// are called.
     pub(crate) fn priority(&self, git_ref: &str) -> Priority {
         match git_ref.strip_prefix("refs/heads/") {
-            Some(branch) if self.hotfix.iter().any(|pattern| covers(pattern, branch)) => Priority::Hotfix,
-            Some(branch) if self.background.iter().any(|pattern| covers(pattern, branch)) => Priority::Background,
+            Some(branch) if self.hotfix.iter().any(|pattern| covers(pattern, branch)) => {
+                Priority::Hotfix
+            }
+            Some(branch) if self.background.iter().any(|pattern| covers(pattern, branch)) => {
+                Priority::Background
+            }
             _ => Priority::Normal,
         }
     }
@@ -47,7 +53,8 @@ pub(crate) fn covers(pattern: &str, branch: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == branch, |start| branch.starts_with(start))
 }
 
-/// Times at which a ref is built without a push. The leader evaluates them: rules cannot, since servers may differ in their time zones.
+/// Times at which a ref is built without a push. The leader evaluates them: rules cannot, since
+/// servers may differ in their time zones.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Cron {
     /// The fields of a crontab's line, such as `30 2 * * MON-FRI`.

@@ -1,4 +1,5 @@
-//! Changes when and where a pipeline's builds run, and lets each time of its cron expression start at most one.
+//! Changes when and where a pipeline's builds run, and lets each time of its cron expression start
+//! at most one.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,11 @@ use crate::{
 const PATTERNS_MAX: usize = 16;
 
 /// Applies `edit` to the record of a pipeline at the time `at`.
-pub(super) fn edit_scheduling(pipeline: &mut Pipeline, edit: SchedulingEdit, at: Timestamp) -> Result<(), RuleError> {
+pub(super) fn edit_scheduling(
+    pipeline: &mut Pipeline,
+    edit: SchedulingEdit,
+    at: Timestamp,
+) -> Result<(), RuleError> {
     if let Some(patterns) = edit.hotfix {
         pipeline.scheduling.hotfix = checked("hotfix", patterns)?;
     }
@@ -39,16 +44,22 @@ pub(super) fn edit_scheduling(pipeline: &mut Pipeline, edit: SchedulingEdit, at:
     Ok(())
 }
 
-fn checked(setting: &'static str, patterns: BTreeSet<String>) -> Result<BTreeSet<String>, RuleError> {
+fn checked(
+    setting: &'static str,
+    patterns: BTreeSet<String>,
+) -> Result<BTreeSet<String>, RuleError> {
     if patterns.len() > PATTERNS_MAX {
-        return Err(invalid(setting, format!("name at most {PATTERNS_MAX} branches; use a pattern such as `release/*`")));
+        return Err(invalid(
+            setting,
+            format!("name at most {PATTERNS_MAX} branches; use a pattern such as `release/*`"),
+        ));
     }
     patterns.iter().try_for_each(|pattern| check_pattern(pattern))?;
     Ok(patterns)
 }
 
-/// Records that the time `due` of a pipeline's cron expression is served, and with it all that have passed. Returns the build of an earlier
-/// time if that is still queued: it serves this one too.
+/// Records that the time `due` of a pipeline's cron expression is served, and with it all that have
+/// passed. Returns the build of an earlier time if that is still queued: it serves this one too.
 pub(crate) fn serve_cron<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &Pipeline,

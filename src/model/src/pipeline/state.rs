@@ -29,8 +29,8 @@ pub const CONCURRENCY_MAX: u32 = 64;
 /// The most releases whose artifacts a pipeline's retention keeps.
 pub const RETAINED_RELEASES_MAX: u32 = 1000;
 
-/// Time and number for which artifacts and records of a pipeline are kept. An artifact that an environment runs or can roll back to is
-/// always kept.
+/// Time and number for which artifacts and records of a pipeline are kept. An artifact that an
+/// environment runs or can roll back to is always kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     /// Number of newest releases whose artifacts are kept, at most [`RETAINED_RELEASES_MAX`].
@@ -117,9 +117,14 @@ impl Pipeline {
     }
 
     /// The pipelines that build a hosted repository. Reads every pipeline.
-    pub(crate) fn of_repository<T: ReadTables>(tables: &T, repository: &RepositoryName) -> Result<Vec<Self>, TablesError> {
+    pub(crate) fn of_repository<T: ReadTables>(
+        tables: &T,
+        repository: &RepositoryName,
+    ) -> Result<Vec<Self>, TablesError> {
         let (source, mut found) = (Source::Hosted(repository.clone()), Vec::new());
-        tables.for_each(Scan::all(), |pipeline: Self| found.extend((pipeline.source == source).then_some(pipeline)))?;
+        tables.for_each(Scan::all(), |pipeline: Self| {
+            found.extend((pipeline.source == source).then_some(pipeline))
+        })?;
         Ok(found)
     }
 }
@@ -139,9 +144,15 @@ impl Record for Pipeline {
 
     /// The newest releases, as many as its retention keeps, and with them the default one.
     fn uses(&self) -> Uses {
-        let oldest = self.next_release.saturating_sub(self.retention.releases.into()).max(self.first_release);
+        let oldest = self
+            .next_release
+            .saturating_sub(self.retention.releases.into())
+            .max(self.first_release);
         Uses {
-            needed: (oldest..self.next_release).chain(self.default_release).map(|number| self.release(number)).collect(),
+            needed: (oldest..self.next_release)
+                .chain(self.default_release)
+                .map(|number| self.release(number))
+                .collect(),
             ..Uses::default()
         }
     }
@@ -180,7 +191,8 @@ impl SkipReason {
     }
 }
 
-/// The commit at which a ref was last considered for a pipeline. Tells a new leader which pushes are still to be considered.
+/// The commit at which a ref was last considered for a pipeline. Tells a new leader which pushes
+/// are still to be considered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsideredRef {
     pub pipeline: PipelineName,
@@ -191,13 +203,14 @@ pub struct ConsideredRef {
     pub skipped: Option<SkipReason>,
     /// The last commit that was built, if path filters skipped every push since then.
     pub before_skips: Option<CommitId>,
-    /// Earlier builds of pushes are not deployed for the ref. Since they were queued, the ref was created anew, lost its pipeline file,
-    /// or was reset to a commit that it had before.
+    /// Earlier builds of pushes are not deployed for the ref. Since they were queued, the ref was
+    /// created anew, lost its pipeline file, or was reset to a commit that it had before.
     pub deploys_from: BuildId,
 }
 
 impl ConsideredRef {
-    /// Whether the ref is at `commit`. If path filters skip a push, the previous commit still counts as the ref's head.
+    /// Whether the ref is at `commit`. If path filters skip a push, the previous commit still
+    /// counts as the ref's head.
     pub fn is_at(&self, commit: &CommitId) -> bool {
         self.commit == *commit || self.before_skips.as_ref() == Some(commit)
     }
@@ -237,7 +250,12 @@ mod tests {
     fn skip_reason_is_found_by_the_name_that_events_have() {
         assert_eq!(
             ["ref-deleted", "no-pipeline-file", "no-matching-path", "other"].map(SkipReason::named),
-            [Some(SkipReason::RefDeleted), Some(SkipReason::NoPipelineFile), Some(SkipReason::NoMatchingPath), None]
+            [
+                Some(SkipReason::RefDeleted),
+                Some(SkipReason::NoPipelineFile),
+                Some(SkipReason::NoMatchingPath),
+                None
+            ]
         );
     }
 }

@@ -1,4 +1,5 @@
-//! The repositories that a commit names, for submodules and LFS. Knows nothing of the operator's rules, which apply afterwards.
+//! The repositories that a commit names, for submodules and LFS. Knows nothing of the operator's
+//! rules, which apply afterwards.
 
 use super::{
     access::SourceAccess,
@@ -27,11 +28,14 @@ pub enum SubmoduleError {
     Address(#[from] AddressError),
     #[error("the pipeline may not read the hosted repository {0}")]
     NotGranted(RepositoryName),
-    #[error("a fork's pull request reads only public repositories on the host of the pipeline's source")]
+    #[error(
+        "a fork's pull request reads only public repositories on the host of the pipeline's source"
+    )]
     OfFork,
 }
 
-/// The source that `url` means in a commit of the repository at `parent`, which is None for a hosted one.
+/// The source that `url` means in a commit of the repository at `parent`, which is None for a
+/// hosted one.
 ///
 /// # Errors
 /// Where it is no address, or none that this build may read.
@@ -46,13 +50,26 @@ pub fn named_source(
         (None, None) => url.parse()?,
         (None, Some(_)) if is_of_fork => return Err(SubmoduleError::OfFork),
         (None, Some(name)) => {
-            let name: RepositoryName = name.strip_suffix(".git").unwrap_or(name).parse().map_err(|_| AddressError::Malformed)?;
+            let name: RepositoryName = name
+                .strip_suffix(".git")
+                .unwrap_or(name)
+                .parse()
+                .map_err(|_| AddressError::Malformed)?;
             let is_granted = access.submodule_repositories.contains(&name);
-            return if is_granted { Ok(Source::Hosted(name)) } else { Err(SubmoduleError::NotGranted(name)) };
+            return if is_granted {
+                Ok(Source::Hosted(name))
+            } else {
+                Err(SubmoduleError::NotGranted(name))
+            };
         }
     };
-    let is_beside = address.transport() != Transport::File && parent.is_some_and(|parent| parent.host() == address.host());
-    if is_of_fork && !is_beside { Err(SubmoduleError::OfFork) } else { Ok(Source::Remote(address.to_string())) }
+    let is_beside = address.transport() != Transport::File
+        && parent.is_some_and(|parent| parent.host() == address.host());
+    if is_of_fork && !is_beside {
+        Err(SubmoduleError::OfFork)
+    } else {
+        Ok(Source::Remote(address.to_string()))
+    }
 }
 
 #[cfg(test)]
@@ -62,8 +79,13 @@ mod tests {
 
     #[test]
     fn submodule_address_stays_on_its_host_when_relative_or_of_a_fork() {
-        let access = SourceAccess { submodule_repositories: ["lib".parse().unwrap()].into(), ..SourceAccess::default() };
-        let named = |url: &str, parent: &str, is_of_fork| named_source(url, parent.parse().ok().as_ref(), &access, is_of_fork);
+        let access = SourceAccess {
+            submodule_repositories: ["lib".parse().unwrap()].into(),
+            ..SourceAccess::default()
+        };
+        let named = |url: &str, parent: &str, is_of_fork| {
+            named_source(url, parent.parse().ok().as_ref(), &access, is_of_fork)
+        };
         for (url, parent, meant) in [
             ("../lib.git", "https://h/a/x.git/", "https://h/a/lib.git"),
             ("../../b/lib", "git@h:a/x", "git@h:b/lib"),
@@ -73,13 +95,20 @@ mod tests {
         ] {
             assert_eq!(named(url, parent, false), Ok(Source::Remote(meant.to_owned())));
         }
-        for url in ["../../../evil/x", "../a/../../b", "ext::sh -c id", "-u./x", "https://ada:pw@h/x"] {
-            assert!(matches!(named(url, "https://h/a/x", false), Err(SubmoduleError::Address(_))), "{url}");
+        for url in
+            ["../../../evil/x", "../a/../../b", "ext::sh -c id", "-u./x", "https://ada:pw@h/x"]
+        {
+            assert!(
+                matches!(named(url, "https://h/a/x", false), Err(SubmoduleError::Address(_))),
+                "{url}"
+            );
         }
         assert_eq!(named("../lib.git", "", false), Ok(Source::Hosted("lib".parse().unwrap())));
         assert!(matches!(named("../other", "", false), Err(SubmoduleError::NotGranted(_))));
         assert!(named("https://h/lib", "git@h:x", true).is_ok());
-        for (url, parent) in [("https://inner/lib", "https://h/x"), ("../lib", "/srv/x"), ("../lib", "")] {
+        for (url, parent) in
+            [("https://inner/lib", "https://h/x"), ("../lib", "/srv/x"), ("../lib", "")]
+        {
             assert_eq!(named(url, parent, true), Err(SubmoduleError::OfFork));
         }
     }

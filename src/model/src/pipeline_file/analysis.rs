@@ -1,4 +1,5 @@
-//! `analysis` and `sticky` of `[deploy.NAME]`: how a release is judged by its users' requests. Knows nothing of statistics.
+//! `analysis` and `sticky` of `[deploy.NAME]`: how a release is judged by its users' requests.
+//! Knows nothing of statistics.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,10 +13,12 @@ use crate::pipeline_file::{quantities::Thousandths, read::Value, schema};
 pub struct Analysis {
     /// The rule that compares the two releases.
     pub judge: Judge,
-    /// Error rate of the new release that must be found, as a multiple of the old one's (1.1 to 1000). Default: 2.
+    /// Error rate of the new release that must be found, as a multiple of the old one's (1.1 to
+    /// 1000). Default: 2.
     #[schemars(with = "schema::Number")]
     pub error_rate: Thousandths,
-    /// Latency of the new release that must be found, as a multiple of the old one's (1.1 to 1000). Default: 1.5.
+    /// Latency of the new release that must be found, as a multiple of the old one's (1.1 to 1000).
+    /// Default: 1.5.
     #[schemars(with = "schema::Number")]
     pub p99: Thousandths,
     /// Whether a failing verdict rolls back, or is only recorded.
@@ -54,11 +57,17 @@ impl Analysis {
             error_rate: section.or("error_rate", default.error_rate, ratio),
             p99: section.or("p99", default.p99, ratio),
             mode: section.or("mode", default.mode, |value| value.word(&modes)),
-            inconclusive: section.or("inconclusive", default.inconclusive, |value| value.word(&endings)),
+            inconclusive: section
+                .or("inconclusive", default.inconclusive, |value| value.word(&endings)),
         };
         if analysis.mode == AnalysisMode::Shadow && analysis.inconclusive == Inconclusive::Pause {
-            let message = format!("`{}` is in shadow mode, which never pauses a rollout", section.path);
-            section.report("contradiction", message, Some("remove `inconclusive` or `mode`".to_owned()));
+            let message =
+                format!("`{}` is in shadow mode, which never pauses a rollout", section.path);
+            section.report(
+                "contradiction",
+                message,
+                Some("remove `inconclusive` or `mode`".to_owned()),
+            );
         }
         section.finish();
         Some(analysis)
@@ -69,7 +78,8 @@ impl Analysis {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Judge {
-    /// A sequential test, which can fail a release at any second without raising the rate of false alarms.
+    /// A sequential test, which can fail a release at any second without raising the rate of false
+    /// alarms.
     Sequential,
     /// Compares the ratios once, at the end of the bake.
     Threshold,
@@ -111,10 +121,15 @@ pub enum Sticky {
 
 impl Sticky {
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
-        let help = Some(r#"write { header = "x-user-id" }, { cookie = "session" }, "address" or "none""#.to_owned());
+        let help = Some(
+            r#"write { header = "x-user-id" }, { cookie = "session" }, "address" or "none""#
+                .to_owned(),
+        );
         if value.is_text() {
             let word = value.text(r#""address""#)?;
-            let sticky = [("address", Self::Address), ("none", Self::None)].into_iter().find(|(known, _)| *known == word);
+            let sticky = [("address", Self::Address), ("none", Self::None)]
+                .into_iter()
+                .find(|(known, _)| *known == word);
             if sticky.is_none() {
                 value.report("bad_value", format!("`{word}` is not a way to identify users"), help);
             }
@@ -123,15 +138,25 @@ impl Sticky {
         let section = value.section()?;
         let token = |value: Value<'_>| {
             let name = value.text(r#""x-user-id""#)?;
-            if name.len() <= 128 && name.chars().all(|c| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c)) {
+            if name.len() <= 128
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c))
+            {
                 return Some(name);
             }
             let help = Some(r#"write one such as "x-user-id""#.to_owned());
-            value.report("bad_value", format!("`{name}` is not the name of a header or a cookie"), help);
+            value.report(
+                "bad_value",
+                format!("`{name}` is not the name of a header or a cookie"),
+                help,
+            );
             None
         };
         if section.get("header").is_some() == section.get("cookie").is_some() {
-            section.report("contradiction", format!("`{}` must be exactly one of header and cookie", section.path), help);
+            section.report(
+                "contradiction",
+                format!("`{}` must be exactly one of header and cookie", section.path),
+                help,
+            );
         }
         let (header, cookie) = (section.opt("header", token), section.opt("cookie", token));
         section.finish();

@@ -1,4 +1,5 @@
-//! `[build]`, `[[cache]]`, `[test]`, `[package]`: the phases of a build. Knows nothing of how they are isolated.
+//! `[build]`, `[[cache]]`, `[test]`, `[package]`: the phases of a build. Knows nothing of how they
+//! are isolated.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +53,8 @@ pub struct Build {
     pub timeout: Millis,
     /// Network access of every phase: "none", or a list of host:port.
     pub network: Network,
-    /// Whether the checkout has all earlier commits and their tags, as `git describe` needs. No earlier artifact is reused then.
+    /// Whether the checkout has all earlier commits and their tags, as `git describe` needs. No
+    /// earlier artifact is reused then.
     pub history: bool,
     /// Names of secrets given to the build phase as read-only files under /run/secrets.
     pub secrets: Vec<String>,
@@ -80,14 +82,23 @@ impl Build {
         let section = value.section()?;
         let default = Self::default();
         let build = Self {
-            image: section
-                .or("image", default.image, |value| value.parsed::<ImageName>(r#""host""#).map(|name| name.to_string().into())),
+            image: section.or("image", default.image, |value| {
+                value.parsed::<ImageName>(r#""host""#).map(|name| name.to_string().into())
+            }),
             run: section.opt("run", |value| value.text(r#""make""#)),
             env: read_env(&section),
-            cpu: section.or("cpu", default.cpu, |value| value.decimal(Thousandths(100), Thousandths::whole(1024))),
-            memory: section.or("memory", default.memory, |value| value.size(ByteSize(16 << 20), ByteSize(16 << 40))),
-            disk: section.or("disk", default.disk, |value| value.size(ByteSize(16 << 20), ByteSize(64 << 40))),
-            timeout: section.or("timeout", default.timeout, |value| value.duration(Millis::from_secs(1), TIMEOUT_MAX)),
+            cpu: section.or("cpu", default.cpu, |value| {
+                value.decimal(Thousandths(100), Thousandths::whole(1024))
+            }),
+            memory: section.or("memory", default.memory, |value| {
+                value.size(ByteSize(16 << 20), ByteSize(16 << 40))
+            }),
+            disk: section.or("disk", default.disk, |value| {
+                value.size(ByteSize(16 << 20), ByteSize(64 << 40))
+            }),
+            timeout: section.or("timeout", default.timeout, |value| {
+                value.duration(Millis::from_secs(1), TIMEOUT_MAX)
+            }),
             network: section.or("network", default.network, Network::read),
             history: section.or("history", false, |value| value.boolean()),
             secrets: read_secret_names(&section),
@@ -147,7 +158,9 @@ impl TryFrom<NetworkAsWritten> for Network {
     fn try_from(written: NetworkAsWritten) -> Result<Self, String> {
         match written {
             NetworkAsWritten::Word(word) if word == "none" => Ok(Self::None),
-            NetworkAsWritten::Word(word) => Err(format!("`{word}` is no network: write \"none\" or a list of host:port")),
+            NetworkAsWritten::Word(word) => {
+                Err(format!("`{word}` is no network: write \"none\" or a list of host:port"))
+            }
             NetworkAsWritten::Hosts(hosts) => Ok(Self::Allow(hosts)),
         }
     }
@@ -188,7 +201,8 @@ impl Network {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Cache {
-    /// Files, folders or globs of the commit whose content identifies the cache, such as lock files.
+    /// Files, folders or globs of the commit whose content identifies the cache, such as lock
+    /// files.
     pub key: Vec<String>,
     /// Files and folders that are kept, relative to the workspace.
     pub paths: Vec<String>,
@@ -198,13 +212,26 @@ impl Cache {
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let paths = |value: Value<'_>, allows_globs: bool| {
-            let plain = |path: String| path.split('/').filter(|part| !matches!(*part, "" | ".")).collect::<Vec<_>>().join("/");
-            let paths: Vec<_> = read_relative_paths(&value, r#"["node_modules"]"#)?.into_iter().map(plain).collect();
-            let is_usable = |path: &String| if allows_globs { glob(path).is_ok() } else { !path.contains(['*', '~', '$']) };
+            let plain = |path: String| {
+                path.split('/')
+                    .filter(|part| !matches!(*part, "" | "."))
+                    .collect::<Vec<_>>()
+                    .join("/")
+            };
+            let paths: Vec<_> = read_relative_paths(&value, r#"["node_modules"]"#)?
+                .into_iter()
+                .map(plain)
+                .collect();
+            let is_usable = |path: &String| {
+                if allows_globs { glob(path).is_ok() } else { !path.contains(['*', '~', '$']) }
+            };
             if let Some(path) = paths.iter().find(|path| path.is_empty() || !is_usable(path)) {
-                let help =
-                    "name files or folders below the workspace; `~` and variables are not expanded, and globs only in `key`";
-                value.report("bad_value", format!("`./{path}` cannot stand in `{}`", value.path), Some(help.to_owned()));
+                let help = "name files or folders below the workspace; `~` and variables are not expanded, and globs only in `key`";
+                value.report(
+                    "bad_value",
+                    format!("`./{path}` cannot stand in `{}`", value.path),
+                    Some(help.to_owned()),
+                );
             }
             if paths.is_empty() {
                 value.report("bad_value", format!("`{}` names no file", value.path), None);
@@ -242,7 +269,8 @@ impl Test {
         let section = value.section()?;
         let test = Self {
             run: section.required("run", r#""make check""#, |value| value.text(r#""make check""#)),
-            reports: section.or("reports", Vec::new(), |value| read_relative_paths(&value, r#"["out/*.xml"]"#)),
+            reports: section
+                .or("reports", Vec::new(), |value| read_relative_paths(&value, r#"["out/*.xml"]"#)),
             env: read_env(&section),
             secrets: read_secret_names(&section),
         };
@@ -288,15 +316,22 @@ impl std::str::FromStr for VariableName {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let is_start = |c: char| c.is_ascii_alphabetic() || c == '_';
-        let is_name = text.starts_with(is_start) && text.len() <= 128 && text.chars().all(|c| is_start(c) || c.is_ascii_digit());
-        let error = || format!("`{text}` is not a variable's name: letters, digits and `_`, not beginning with a digit");
+        let is_name = text.starts_with(is_start)
+            && text.len() <= 128
+            && text.chars().all(|c| is_start(c) || c.is_ascii_digit());
+        let error = || {
+            format!(
+                "`{text}` is not a variable's name: letters, digits and `_`, not beginning with a digit"
+            )
+        };
         if is_name { Ok(Self(text.to_owned())) } else { Err(error()) }
     }
 }
 
 /// Reads `env = { NAME = "value" }`.
 pub(super) fn read_env(section: &Section<'_>) -> BTreeMap<String, String> {
-    let entries = section.opt("env", |value| value.entries::<VariableName>(ENV_MAX)).unwrap_or_default();
+    let entries =
+        section.opt("env", |value| value.entries::<VariableName>(ENV_MAX)).unwrap_or_default();
     entries.into_iter().filter_map(|(name, value)| Some((name.0, value.any_text()?))).collect()
 }
 
@@ -306,7 +341,9 @@ pub(super) fn read_secret_name(value: &Value<'_>) -> Option<String> {
     if name.parse::<crate::ids::PortName>().is_ok() {
         return Some(name);
     }
-    let message = format!("`{name}` is not a secret's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit");
+    let message = format!(
+        "`{name}` is not a secret's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit"
+    );
     let help = "write the name of a secret, never its value";
     value.report("bad_name", message, Some(help.to_owned()));
     None
@@ -314,7 +351,9 @@ pub(super) fn read_secret_name(value: &Value<'_>) -> Option<String> {
 
 /// Reads `secrets = ["name"]`.
 fn read_secret_names(section: &Section<'_>) -> Vec<String> {
-    let items = section.opt("secrets", |value| value.items(r#"a list of names such as ["npm_token"]"#, SECRETS_MAX));
+    let items = section.opt("secrets", |value| {
+        value.items(r#"a list of names such as ["npm_token"]"#, SECRETS_MAX)
+    });
     items.unwrap_or_default().iter().filter_map(read_secret_name).collect()
 }
 

@@ -1,4 +1,5 @@
-//! Checks that the parts of a pipeline file fit together. Knows nothing of TOML; a single value is checked where it is read.
+//! Checks that the parts of a pipeline file fit together. Knows nothing of TOML; a single value is
+//! checked where it is read.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +22,8 @@ use crate::{
 /// The way out for a setting that needs a service that speaks HTTP.
 const GIVE_HTTP: &str = "give a service `health = { port = \"http\", http = \"/\" }`";
 
-/// Adds the contradictions of `file` to `found`. Skips sections that have problems already, since a part of a section would lead to
-/// misleading messages.
+/// Adds the contradictions of `file` to `found`. Skips sections that have problems already, since a
+/// part of a section would lead to misleading messages.
 pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
     let broken = found.iter().map(|diagnostic| section_of(&diagnostic.path).to_owned()).collect();
     let mut checker = Checker { file, broken, found };
@@ -36,17 +37,29 @@ pub(super) fn check(file: &PipelineFile, found: &mut Vec<Diagnostic>) {
         checker.doubly_set(&path, &task.env, task.secrets.keys());
         checker.known_service(&format!("{path}.service"), task.service.as_ref());
         if task.time_zone.is_some() && task.cron.is_none() {
-            checker.contradiction(&format!("{path}.time_zone"), "a time zone needs `cron`", "add `cron`, or remove `time_zone`");
+            checker.contradiction(
+                &format!("{path}.time_zone"),
+                "a time zone needs `cron`",
+                "add `cron`, or remove `time_zone`",
+            );
         }
     }
     for (name, settings) in &file.environment {
-        let has_port = |port: &str| file.service.values().all(|service| service.ports.keys().any(|name| name.as_str() == port));
+        let has_port = |port: &str| {
+            file.service
+                .values()
+                .all(|service| service.ports.keys().any(|name| name.as_str() == port))
+        };
         checker.texts(&format!("environment.{name}"), &[], &settings.env, &has_port);
     }
     for (name, deploy) in &file.deploy {
         checker.deploy(&format!("deploy.{name}"), deploy);
         if deploy.follows.as_ref() == Some(name) {
-            checker.contradiction(&format!("deploy.{name}.follows"), "an environment cannot follow itself", "name another one");
+            checker.contradiction(
+                &format!("deploy.{name}.follows"),
+                "an environment cannot follow itself",
+                "name another one",
+            );
         }
     }
 }
@@ -64,7 +77,13 @@ struct Checker<'c> {
 }
 
 impl Checker<'_> {
-    fn add(&mut self, path: &str, code: &'static str, message: impl Into<String>, help: Option<String>) {
+    fn add(
+        &mut self,
+        path: &str,
+        code: &'static str,
+        message: impl Into<String>,
+        help: Option<String>,
+    ) {
         let is_broken = self.broken.iter().any(|broken| broken == section_of(path));
         if !is_broken && self.found.len() < DIAGNOSTICS_MAX {
             self.found.push(self.file.marks.diagnostic(path, code, message.into(), help));
@@ -74,7 +93,12 @@ impl Checker<'_> {
     fn service(&mut self, path: &str, service: &Service) {
         if service.command.is_empty() && service.image.is_none() {
             let help = Some("add `command = [\"bin/name\"]`, or `image = \"NAME\"`".to_owned());
-            self.add(path, "missing_key", format!("`{path}` has neither a command nor an image"), help);
+            self.add(
+                path,
+                "missing_key",
+                format!("`{path}` has neither a command nor an image"),
+                help,
+            );
         }
         let has_port = |port: &str| service.ports.keys().any(|name| name.as_str() == port);
         self.texts(path, &service.command, &service.env, &has_port);
@@ -99,7 +123,9 @@ impl Checker<'_> {
 
     fn known_service(&mut self, path: &str, name: Option<&ServiceName>) {
         let is_reported = self.broken.iter().any(|broken| broken.starts_with("service"));
-        if let Some(name) = name.filter(|name| !self.file.service.contains_key(*name) && !is_reported) {
+        if let Some(name) =
+            name.filter(|name| !self.file.service.contains_key(*name) && !is_reported)
+        {
             self.add(
                 path,
                 "undefined",
@@ -128,21 +154,42 @@ impl Checker<'_> {
                 let path = format!("service.{service_name}.ports.{port_name}");
                 if let Some(other) = taken.insert(*number, path.clone()) {
                     let help = Some("give it another number, or \"auto\"".to_owned());
-                    self.add(&path, "contradiction", format!("port {number} is already `{other}`"), help);
+                    self.add(
+                        &path,
+                        "contradiction",
+                        format!("port {number} is already `{other}`"),
+                        help,
+                    );
                 }
             }
         }
     }
 
-    fn doubly_set<'k>(&mut self, path: &str, env: &BTreeMap<String, String>, secrets: impl Iterator<Item = &'k String>) {
+    fn doubly_set<'k>(
+        &mut self,
+        path: &str,
+        env: &BTreeMap<String, String>,
+        secrets: impl Iterator<Item = &'k String>,
+    ) {
         for name in secrets.filter(|name| env.contains_key(*name)) {
             let message = format!("`{name}` is set by `{path}.env` and by `{path}.secrets`");
-            self.add(&format!("{path}.secrets.{name}"), "contradiction", message, Some("remove one of the two".to_owned()));
+            self.add(
+                &format!("{path}.secrets.{name}"),
+                "contradiction",
+                message,
+                Some("remove one of the two".to_owned()),
+            );
         }
     }
 
     /// Checks every `${…}` of a command and its environment variables.
-    fn texts(&mut self, path: &str, command: &[String], env: &BTreeMap<String, String>, has_port: &dyn Fn(&str) -> bool) {
+    fn texts(
+        &mut self,
+        path: &str,
+        command: &[String],
+        env: &BTreeMap<String, String>,
+        has_port: &dyn Fn(&str) -> bool,
+    ) {
         self.words(&format!("{path}.command"), command, has_port);
         for (name, value) in env {
             self.text(&format!("{path}.env.{name}"), value, has_port);
@@ -162,11 +209,17 @@ impl Checker<'_> {
                 for variable in variables {
                     let Variable::Port(port) = variable else { continue };
                     if !has_port(port.as_str()) {
-                        let help = Some(match path.starts_with("task.") || path.starts_with("deploy.") {
-                            true => "a task has no ports".to_owned(),
-                            false => format!("add `{port}` to the service's `ports`"),
-                        });
-                        self.add(path, "undefined", format!("`${{port.{port}}}`: there is no port `{port}`"), help);
+                        let help =
+                            Some(match path.starts_with("task.") || path.starts_with("deploy.") {
+                                true => "a task has no ports".to_owned(),
+                                false => format!("add `{port}` to the service's `ports`"),
+                            });
+                        self.add(
+                            path,
+                            "undefined",
+                            format!("`${{port.{port}}}`: there is no port `{port}`"),
+                            help,
+                        );
                     }
                 }
             }
@@ -175,13 +228,21 @@ impl Checker<'_> {
 
     fn deploy(&mut self, path: &str, deploy: &Deploy) {
         for (key, task) in [("before", &deploy.before), ("after", &deploy.after)] {
-            let Some(task) = task.as_ref().filter(|task| !self.file.task.contains_key(*task)) else { continue };
+            let Some(task) = task.as_ref().filter(|task| !self.file.task.contains_key(*task))
+            else {
+                continue;
+            };
             let help = match nearest(task, self.file.task.keys().map(String::as_str)) {
                 Some(near) => format!("did you mean \"{near}\"?"),
                 None => format!("add a section `[task.{task}]`"),
             };
             if !self.broken.iter().any(|broken| broken == &format!("task.{task}")) {
-                self.add(&format!("{path}.{key}"), "undefined", format!("there is no task `{task}`"), Some(help));
+                self.add(
+                    &format!("{path}.{key}"),
+                    "undefined",
+                    format!("there is no task `{task}`"),
+                    Some(help),
+                );
             }
         }
         let is_one_wave = deploy.waves == [Amount::Share(BasisPoints::ALL)];
@@ -205,7 +266,11 @@ impl Checker<'_> {
     fn traffic(&mut self, path: &str, deploy: &Deploy) {
         let (at, steps) = (format!("{path}.traffic"), deploy.traffic.len());
         if steps > 0 && deploy.strategy != Strategy::Canary {
-            self.contradiction(&at, "only a canary has traffic steps", "remove `traffic`, or write `strategy = \"canary\"`");
+            self.contradiction(
+                &at,
+                "only a canary has traffic steps",
+                "remove `traffic`, or write `strategy = \"canary\"`",
+            );
         } else if steps > 0 && steps != deploy.waves.len() {
             self.contradiction(
                 &at,
@@ -213,9 +278,16 @@ impl Checker<'_> {
                 "write one step for each of `waves`, of which there are four by default",
             );
         }
-        if deploy.analysis.is_some() && deploy.bake == Millis(0) && deploy.strategy != Strategy::Rolling {
+        if deploy.analysis.is_some()
+            && deploy.bake == Millis(0)
+            && deploy.strategy != Strategy::Rolling
+        {
             let message = "traffic is judged during the bake, and `bake` is 0s";
-            self.contradiction(&format!("{path}.analysis"), message, "write `bake = \"5m\"`, or remove `analysis`");
+            self.contradiction(
+                &format!("{path}.analysis"),
+                message,
+                "write `bake = \"5m\"`, or remove `analysis`",
+            );
         }
     }
 
@@ -228,13 +300,21 @@ impl Checker<'_> {
                 self.known_service(&at, gate.service.as_ref());
             }
             if gate.http.is_some() && self.file.service_of(gate).is_none() {
-                let speaking = self.file.service.iter().filter(|(_, service)| service.speaks_http());
+                let speaking =
+                    self.file.service.iter().filter(|(_, service)| service.speaks_http());
                 let names: Vec<&str> = speaking.map(|(name, _)| name.as_str()).collect();
                 match names.first() {
-                    None => self.contradiction(&at, "an HTTP gate needs a service that speaks HTTP", GIVE_HTTP),
+                    None => self.contradiction(
+                        &at,
+                        "an HTTP gate needs a service that speaks HTTP",
+                        GIVE_HTTP,
+                    ),
                     Some(first) => self.contradiction(
                         &at,
-                        format!("an HTTP gate must name one of the services that speak HTTP: {}", names.join(", ")),
+                        format!(
+                            "an HTTP gate must name one of the services that speak HTTP: {}",
+                            names.join(", ")
+                        ),
                         format!("write `service = \"{first}\"` in the gate"),
                     ),
                 }
@@ -242,39 +322,79 @@ impl Checker<'_> {
             let window = gate.window(deploy.bake);
             let least = Millis(window.0.saturating_mul(POINTS_MIN as u64));
             if gate.compare.is_some() && deploy.bake < least {
-                let message = format!("a comparison needs {POINTS_MIN} values, {window} apart, and `bake` is {}", deploy.bake);
-                self.contradiction(&at, message, format!("write `bake = \"{least}\"`, or use a shorter range in the query"));
+                let message = format!(
+                    "a comparison needs {POINTS_MIN} values, {window} apart, and `bake` is {}",
+                    deploy.bake
+                );
+                self.contradiction(
+                    &at,
+                    message,
+                    format!("write `bake = \"{least}\"`, or use a shorter range in the query"),
+                );
             }
         }
     }
 
-    /// Checks the settings that need both releases at once behind a gateway. Reports the first of them, since they share their cause.
+    /// Checks the settings that need both releases at once behind a gateway. Reports the first of
+    /// them, since they share their cause.
     fn split(&mut self, path: &str, deploy: &Deploy) {
         let needs = [
             ("strategy", deploy.strategy == Strategy::BlueGreen, "blue-green"),
-            ("traffic", !deploy.traffic.is_empty() && deploy.strategy == Strategy::Canary, "splitting traffic"),
+            (
+                "traffic",
+                !deploy.traffic.is_empty() && deploy.strategy == Strategy::Canary,
+                "splitting traffic",
+            ),
             ("sticky", deploy.sticky.is_some(), "keeping users on one release"),
             ("analysis", deploy.analysis.is_some(), "analysis of traffic"),
-            ("gates", deploy.gates.iter().any(|gate| gate.compare.is_some()), "comparing two releases"),
-            ("keep_warm", ![Millis(0), Deploy::default().keep_warm].contains(&deploy.keep_warm), "keeping the old release warm"),
+            (
+                "gates",
+                deploy.gates.iter().any(|gate| gate.compare.is_some()),
+                "comparing two releases",
+            ),
+            (
+                "keep_warm",
+                ![Millis(0), Deploy::default().keep_warm].contains(&deploy.keep_warm),
+                "keeping the old release warm",
+            ),
         ];
-        let Some((key, _, what)) = needs.into_iter().find(|(_, is_asked, _)| *is_asked) else { return };
+        let Some((key, _, what)) = needs.into_iter().find(|(_, is_asked, _)| *is_asked) else {
+            return;
+        };
         let (at, file) = (format!("{path}.{key}"), self.file);
         if deploy.strategy == Strategy::Rolling {
-            let message = format!("{what} needs both releases at once, but a rolling deploy replaces one by the other");
-            return self.contradiction(&at, message, format!("remove `{key}`, or write `strategy = \"canary\"`"));
+            let message = format!(
+                "{what} needs both releases at once, but a rolling deploy replaces one by the other"
+            );
+            return self.contradiction(
+                &at,
+                message,
+                format!("remove `{key}`, or write `strategy = \"canary\"`"),
+            );
         }
         if !file.service.values().any(Service::speaks_http) {
             self.contradiction(&at, format!("{what} needs a service that speaks HTTP"), GIVE_HTTP);
         }
-        for (name, service) in file.service.iter().filter(|(_, service)| service.speaks_http() && !service.can_be_split()) {
-            let (obstacle, help) = match service.ports.iter().find(|(_, port)| **port != Port::Auto) {
-                Some((port, _)) => {
-                    ("has a fixed port", format!("write `{port} = \"auto\"` in the `ports` of `[service.{name}]`"))
+        for (name, service) in file
+            .service
+            .iter()
+            .filter(|(_, service)| service.speaks_http() && !service.can_be_split())
+        {
+            let (obstacle, help) = match service.ports.iter().find(|(_, port)| **port != Port::Auto)
+            {
+                Some((port, _)) => (
+                    "has a fixed port",
+                    format!("write `{port} = \"auto\"` in the `ports` of `[service.{name}]`"),
+                ),
+                None => {
+                    ("starts in place", format!("write `start = \"beside\"` in `[service.{name}]`"))
                 }
-                None => ("starts in place", format!("write `start = \"beside\"` in `[service.{name}]`")),
             };
-            self.contradiction(&at, format!("{what} needs both releases at once, but `service.{name}` {obstacle}"), help);
+            self.contradiction(
+                &at,
+                format!("{what} needs both releases at once, but `service.{name}` {obstacle}"),
+                help,
+            );
         }
     }
 }

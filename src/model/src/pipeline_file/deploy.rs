@@ -1,4 +1,5 @@
-//! `[deploy.NAME]`: settings of rollouts to an environment. Knows nothing of targets; `model::rollout::plan` applies it to them.
+//! `[deploy.NAME]`: settings of rollouts to an environment. Knows nothing of targets;
+//! `model::rollout::plan` applies it to them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -30,57 +31,70 @@ const GATES_MAX: usize = 16;
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Deploy {
-    /// Branches whose releases are deployed automatically; `*` stands for a part of a name, as in "release/*".
+    /// Branches whose releases are deployed automatically; `*` stands for a part of a name, as in
+    /// "release/*".
     pub auto: Vec<String>,
-    /// Another environment. Each release that is deployed there is then deployed here automatically.
+    /// Another environment. Each release that is deployed there is then deployed here
+    /// automatically.
     #[schemars(with = "String")]
     pub follows: Option<EnvironmentName>,
     /// Strategy by which targets are changed.
     pub strategy: Strategy,
-    /// Number or share of the targets that are changed when each wave has passed, ending with "100%". Only a canary has more than one wave;
-    /// by default [1, "10%", "50%", "100%"].
+    /// Number or share of the targets that are changed when each wave has passed, ending with
+    /// "100%". Only a canary has more than one wave; by default [1, "10%", "50%", "100%"].
     #[schemars(with = "Vec<schema::AmountText>")]
     pub waves: Vec<Amount>,
-    /// Share of traffic that the new release gets during the bake of each wave, and never more than the share of changed targets.
-    /// Default: half the share of changed targets, and at most 5% in the first wave.
+    /// Share of traffic that the new release gets during the bake of each wave, and never more than
+    /// the share of changed targets. Default: half the share of changed targets, and at most 5% in
+    /// the first wave.
     #[schemars(with = "Vec<schema::ShareText>")]
     pub traffic: Vec<BasisPoints>,
-    /// Order in which regions are changed: "any", "region", or their names such as ["eu-west", "us-*"].
+    /// Order in which regions are changed: "any", "region", or their names such as ["eu-west",
+    /// "us-*"].
     pub order: Order,
     /// Targets that may be unavailable at once: of any zones, or of one only.
     pub spread: Spread,
-    /// The most targets that the rollout may make unavailable at once. A share is rounded down, to at least one.
+    /// The most targets that the rollout may make unavailable at once. A share is rounded down, to
+    /// at least one.
     #[schemars(with = "schema::AmountText")]
     pub max_unavailable: Amount,
-    /// The most targets that may fail for a wave to pass. A share is of the targets changed so far, rounded down.
+    /// The most targets that may fail for a wave to pass. A share is of the targets changed so far,
+    /// rounded down.
     #[schemars(with = "schema::AmountText")]
     pub max_failures: Amount,
-    /// Time for which each wave is watched after its targets are healthy (0s to 7d). The last wave bakes only if its traffic is
-    /// split or there are `gates`. Default: 5m, or 0s for "rolling".
+    /// Time for which each wave is watched after its targets are healthy (0s to 7d). The last wave
+    /// bakes only if its traffic is split or there are `gates`. Default: 5m, or 0s for "rolling".
     #[schemars(with = "schema::DurationText")]
     pub bake: Millis,
-    /// Time within which each batch of targets must be healthy (1s to 1d). Default: one minute to fetch the release, and for the slowest
-    /// service its `stop.drain + stop.timeout + health.start_timeout + health.min_healthy`.
+    /// Time within which each batch of targets must be healthy (1s to 1d). Default: one minute to
+    /// fetch the release, and for the slowest service its
+    /// `stop.drain + stop.timeout + health.start_timeout + health.min_healthy`.
     #[schemars(with = "schema::DurationText")]
     pub deadline: Option<Millis>,
-    /// How the release is judged by its users' requests. A release whose traffic is split is judged without this key too.
+    /// How the release is judged by its users' requests. A release whose traffic is split is judged
+    /// without this key too.
     #[schemars(with = "Analysis")]
     pub analysis: Option<Analysis>,
-    /// What identifies a user, so that a user stays on one release. Default: a cookie that the gateway sets during a rollout.
+    /// What identifies a user, so that a user stays on one release. Default: a cookie that the
+    /// gateway sets during a rollout.
     #[schemars(with = "Sticky")]
     pub sticky: Option<Sticky>,
-    /// Time for which the old release keeps running after the rollout, so that a rollback is instant (0s to 7d). Default: 10m.
+    /// Time for which the old release keeps running after the rollout, so that a rollback is
+    /// instant (0s to 7d). Default: 10m.
     #[schemars(with = "schema::DurationText")]
     pub keep_warm: Millis,
     /// Further checks that must pass during each bake.
     pub gates: Vec<Gate>,
-    /// Name of the task that runs before the first target is changed, such as a migration. It runs once for each build.
+    /// Name of the task that runs before the first target is changed, such as a migration. It runs
+    /// once for each build.
     #[schemars(with = "String")]
     pub before: Option<String>,
-    /// Name of the task that runs after the last wave, such as a smoke test. If it fails, the rollout goes back.
+    /// Name of the task that runs after the last wave, such as a smoke test. If it fails, the
+    /// rollout goes back.
     #[schemars(with = "String")]
     pub after: Option<String>,
-    /// Whether the release cannot be rolled back automatically, such as after a migration. A failing verdict then pauses the rollout.
+    /// Whether the release cannot be rolled back automatically, such as after a migration. A
+    /// failing verdict then pauses the rollout.
     pub irreversible: bool,
     /// Whether a person must approve the rollout before it begins.
     pub approval: bool,
@@ -124,10 +138,11 @@ impl Default for Deploy {
 }
 
 impl Deploy {
-    /// Whether releases of `branch`, a short name such as `main`, are deployed automatically. A pattern that is not a valid glob
-    /// matches only itself.
+    /// Whether releases of `branch`, a short name such as `main`, are deployed automatically. A
+    /// pattern that is not a valid glob matches only itself.
     pub fn is_automatic_for(&self, branch: &str) -> bool {
-        let valid: Vec<String> = self.auto.iter().filter(|pattern| glob(pattern).is_ok()).cloned().collect();
+        let valid: Vec<String> =
+            self.auto.iter().filter(|pattern| glob(pattern).is_ok()).cloned().collect();
         self.auto.iter().any(|pattern| pattern == branch)
             || glob_set(&valid).ok().flatten().is_some_and(|globs| globs.is_match(branch))
     }
@@ -135,7 +150,11 @@ impl Deploy {
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let default = Self::default();
-        let strategies = [("canary", Strategy::Canary), ("blue-green", Strategy::BlueGreen), ("rolling", Strategy::Rolling)];
+        let strategies = [
+            ("canary", Strategy::Canary),
+            ("blue-green", Strategy::BlueGreen),
+            ("rolling", Strategy::Rolling),
+        ];
         let strategy = section.or("strategy", default.strategy, |value| value.word(&strategies));
         let (waves, bake) = match strategy {
             Strategy::Canary => (default.waves, default.bake),
@@ -144,22 +163,28 @@ impl Deploy {
         };
         let (day, week) = (Millis::from_secs(24 * 3600), Millis::from_secs(7 * 24 * 3600));
         let deploy = Self {
-            auto: section.or("auto", default.auto, |value| value.texts(r#"["main"]"#, BRANCHES_MAX)),
+            auto: section
+                .or("auto", default.auto, |value| value.texts(r#"["main"]"#, BRANCHES_MAX)),
             follows: section.opt("follows", |value| value.parsed(r#""staging""#)),
             strategy,
             waves: section.or("waves", waves, |value| read_waves(&value)),
             traffic: section.or("traffic", default.traffic, |value| read_traffic(&value)),
             order: section.or("order", default.order, Order::read),
-            spread: section.or("spread", default.spread, |value| value.word(&[("none", Spread::None), ("zone", Spread::Zone)])),
-            max_unavailable: section.or("max_unavailable", default.max_unavailable, |value| read_positive(&value)),
+            spread: section.or("spread", default.spread, |value| {
+                value.word(&[("none", Spread::None), ("zone", Spread::Zone)])
+            }),
+            max_unavailable: section
+                .or("max_unavailable", default.max_unavailable, |value| read_positive(&value)),
             max_failures: section.or("max_failures", default.max_failures, |value| value.amount()),
             bake: section.or("bake", bake, |value| value.duration(Millis(0), week)),
             deadline: section.opt("deadline", |value| value.duration(Millis::from_secs(1), day)),
             analysis: section.opt("analysis", Analysis::read),
             sticky: section.opt("sticky", Sticky::read),
-            keep_warm: section.or("keep_warm", default.keep_warm, |value| value.duration(Millis(0), week)),
+            keep_warm: section
+                .or("keep_warm", default.keep_warm, |value| value.duration(Millis(0), week)),
             gates: section.or("gates", default.gates, |value| {
-                let items = value.items("a list of gates such as [{ http = \"/deep-health\" }]", GATES_MAX)?;
+                let items = value
+                    .items("a list of gates such as [{ http = \"/deep-health\" }]", GATES_MAX)?;
                 Some(items.into_iter().filter_map(Gate::read).collect())
             }),
             before: section.opt("before", |value| value.text(r#""migrate""#)),
@@ -181,7 +206,8 @@ pub enum Strategy {
     Canary,
     /// All new instances start beside the old ones, then all traffic switches to them.
     BlueGreen,
-    /// In one wave, in batches of `max_unavailable` targets. Needs no spare capacity, and splits no traffic.
+    /// In one wave, in batches of `max_unavailable` targets. Needs no spare capacity, and splits no
+    /// traffic.
     Rolling,
 }
 
@@ -193,7 +219,8 @@ pub enum Order {
     Any,
     /// One region after the other, each with waves of its own.
     Region,
-    /// The same in the order of these names, in which a final `*` matches any rest. Regions that no name matches come last.
+    /// The same in the order of these names, in which a final `*` matches any rest. Regions that no
+    /// name matches come last.
     #[serde(untagged)]
     Named(Vec<String>),
 }
@@ -237,8 +264,9 @@ pub enum Spread {
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Rollback {
-    /// The most targets that a rollback may make unavailable at once, for services that start in place. A share is rounded down, to at
-    /// least one. Other services are rolled back on all targets at once.
+    /// The most targets that a rollback may make unavailable at once, for services that start in
+    /// place. A share is rounded down, to at least one. Other services are rolled back on all
+    /// targets at once.
     #[schemars(with = "schema::AmountText")]
     pub max_unavailable: Amount,
 }
@@ -253,8 +281,10 @@ impl Rollback {
     fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let default = Self::default();
-        let rollback =
-            Self { max_unavailable: section.or("max_unavailable", default.max_unavailable, |value| read_positive(&value)) };
+        let rollback = Self {
+            max_unavailable: section
+                .or("max_unavailable", default.max_unavailable, |value| read_positive(&value)),
+        };
         section.finish();
         Some(rollback)
     }
@@ -268,15 +298,21 @@ fn read_positive(value: &Value<'_>) -> Option<Amount> {
     let amount = value.amount()?;
     if is_zero(amount) {
         let help = Some("write at least 1".to_owned());
-        value.report("bad_value", format!("`{}` is {amount}: then no target may ever be changed", value.path), help);
+        value.report(
+            "bad_value",
+            format!("`{}` is {amount}: then no target may ever be changed", value.path),
+            help,
+        );
         return None;
     }
     Some(amount)
 }
 
-/// Reads the waves, of which counts and shares must each grow. How a count compares to a share depends on the number of targets.
+/// Reads the waves, of which counts and shares must each grow. How a count compares to a share
+/// depends on the number of targets.
 fn read_waves(value: &Value<'_>) -> Option<Vec<Amount>> {
-    let items = value.items(r#"a list of counts and shares such as [1, "10%", "100%"]"#, WAVES_MAX)?;
+    let items =
+        value.items(r#"a list of counts and shares such as [1, "10%", "100%"]"#, WAVES_MAX)?;
     let mut waves = Vec::new();
     let (mut count_before, mut share_before) = (0, BasisPoints(0));
     for item in &items {
@@ -290,18 +326,28 @@ fn read_waves(value: &Value<'_>) -> Option<Vec<Amount>> {
             item.report(
                 "bad_waves",
                 message,
-                Some("each wave says how many are changed when it is done: let them grow".to_owned()),
+                Some(
+                    "each wave says how many are changed when it is done: let them grow".to_owned(),
+                ),
             );
             return None;
         }
         if share_before == BasisPoints::ALL && waves.len() + 1 < items.len() {
-            item.report("bad_waves", "100% is not the last wave".to_owned(), Some("remove the waves after it".to_owned()));
+            item.report(
+                "bad_waves",
+                "100% is not the last wave".to_owned(),
+                Some("remove the waves after it".to_owned()),
+            );
             return None;
         }
         waves.push(amount);
     }
     if waves.last() != Some(&Amount::Share(BasisPoints::ALL)) {
-        value.report("bad_waves", "the last wave is not 100%".to_owned(), Some("add \"100%\" at the end".to_owned()));
+        value.report(
+            "bad_waves",
+            "the last wave is not 100%".to_owned(),
+            Some("add \"100%\" at the end".to_owned()),
+        );
         return None;
     }
     Some(waves)
@@ -313,7 +359,11 @@ fn read_traffic(value: &Value<'_>) -> Option<Vec<BasisPoints>> {
     for item in &items {
         let step = item.share()?;
         if steps.last().is_some_and(|before| *before > step) {
-            item.report("bad_traffic", format!("traffic goes back to {step}"), Some("let the steps grow".to_owned()));
+            item.report(
+                "bad_traffic",
+                format!("traffic goes back to {step}"),
+                Some("let the steps grow".to_owned()),
+            );
             return None;
         }
         steps.push(step);

@@ -10,8 +10,8 @@ pub const DESTINATIONS_MAX: usize = 64;
 /// The longest host name that DNS allows.
 pub const HOST_BYTES_MAX: usize = 253;
 
-/// A host and a TCP port, written `host:port`, or `host` for port 443. There are no wildcards: a build that could make up names could
-/// send data in their look-ups.
+/// A host and a TCP port, written `host:port`, or `host` for port 443. There are no wildcards: a
+/// build that could make up names could send data in their look-ups.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Destination {
@@ -27,12 +27,17 @@ impl Destination {
     }
 }
 
-/// Whether `text` is a host name, and nothing that a resolver would read as an address, such as `0x7f.1`.
+/// Whether `text` is a host name, and nothing that a resolver would read as an address, such as
+/// `0x7f.1`.
 pub fn is_host_name(text: &str) -> bool {
     let is_label = |label: &str| {
-        (1..=63).contains(&label.len()) && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
+        (1..=63).contains(&label.len())
+            && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
     };
-    let ends_in_word = text.rsplit('.').next().is_some_and(|last| last.starts_with(|c: char| c.is_ascii_alphabetic()));
+    let ends_in_word = text
+        .rsplit('.')
+        .next()
+        .is_some_and(|last| last.starts_with(|c: char| c.is_ascii_alphabetic()));
     text.len() <= HOST_BYTES_MAX && ends_in_word && text.split('.').all(is_label)
 }
 
@@ -47,7 +52,9 @@ impl FromStr for Destination {
         }
         let is_unicast = |address: Ipv4Addr| (1..224).contains(&address.octets()[0]);
         match port.parse::<u16>() {
-            Ok(port @ 1..) if is_host_name(&host) || host.parse().is_ok_and(is_unicast) => Ok(Self { host, port }),
+            Ok(port @ 1..) if is_host_name(&host) || host.parse().is_ok_and(is_unicast) => {
+                Ok(Self { host, port })
+            }
             _ => Err(format!("`{text}` is not host:port")),
         }
     }
@@ -79,18 +86,42 @@ mod tests {
 
     #[test]
     fn destination_is_one_host_in_one_spelling() {
-        for (text, read) in [("Index.Example", "index.example:443"), ("10.0.0.1:80", "10.0.0.1:80"), ("nexus:81", "nexus:81")] {
+        for (text, read) in [
+            ("Index.Example", "index.example:443"),
+            ("10.0.0.1:80", "10.0.0.1:80"),
+            ("nexus:81", "nexus:81"),
+        ] {
             assert_eq!(text.parse::<Destination>().map(String::from), Ok(read.to_owned()));
         }
-        let names = ["", "*.a.test", "a.test.", "a.test:0", "https://a.test", "u@a.test", "a\r\nb", "localhost:80"];
-        for text in names.into_iter().chain(["2130706433", "0x7f.1", "0177.0.0.1", "0.0.0.0", "224.0.0.1", "[::1]:80"]) {
+        let names = [
+            "",
+            "*.a.test",
+            "a.test.",
+            "a.test:0",
+            "https://a.test",
+            "u@a.test",
+            "a\r\nb",
+            "localhost:80",
+        ];
+        for text in names.into_iter().chain([
+            "2130706433",
+            "0x7f.1",
+            "0177.0.0.1",
+            "0.0.0.0",
+            "224.0.0.1",
+            "[::1]:80",
+        ]) {
             assert!(text.parse::<Destination>().is_err(), "{text}");
         }
     }
 
     #[test]
     fn destination_has_an_address_only_if_it_is_written_as_one() {
-        let address = |text: &str| text.parse::<Destination>().map(|destination| destination.address());
-        assert_eq!([address("10.0.0.1:80"), address("a.test:80")], [Ok(Some(Ipv4Addr::new(10, 0, 0, 1))), Ok(None)]);
+        let address =
+            |text: &str| text.parse::<Destination>().map(|destination| destination.address());
+        assert_eq!(
+            [address("10.0.0.1:80"), address("a.test:80")],
+            [Ok(Some(Ipv4Addr::new(10, 0, 0, 1))), Ok(None)]
+        );
     }
 }

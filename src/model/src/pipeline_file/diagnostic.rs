@@ -38,7 +38,8 @@ impl Diagnostic {
     /// Plain text, ends with a line break. `text` must be what was parsed.
     pub fn render(&self, file_name: &str, text: &str) -> String {
         let mut out = format!("error[{}]: {}\n", self.code, self.message);
-        let source_line = self.line.checked_sub(1).and_then(|index| text.lines().nth(index as usize));
+        let source_line =
+            self.line.checked_sub(1).and_then(|index| text.lines().nth(index as usize));
         // Writing to a String cannot fail.
         let mut put = |line: std::fmt::Arguments<'_>| out.write_fmt(line).unwrap_or_default();
         match source_line {
@@ -46,9 +47,14 @@ impl Diagnostic {
                 let number = self.line.to_string();
                 let margin = " ".repeat(number.len() + 1);
                 let (shown, pad) = clip(source_line, self.column);
-                let width = (self.end_column.saturating_sub(self.column)).clamp(1, SHOWN_COLUMNS_MAX as u32) as usize;
-                let width = width.min(shown.chars().count().saturating_sub(pad.chars().count()).max(1));
-                put(format_args!("{margin}--> {file_name}:{}:{}\n{margin} |\n", self.line, self.column));
+                let width = (self.end_column.saturating_sub(self.column))
+                    .clamp(1, SHOWN_COLUMNS_MAX as u32) as usize;
+                let width =
+                    width.min(shown.chars().count().saturating_sub(pad.chars().count()).max(1));
+                put(format_args!(
+                    "{margin}--> {file_name}:{}:{}\n{margin} |\n",
+                    self.line, self.column
+                ));
                 put(format_args!(" {number} | {shown}\n{margin} | {pad}{}\n", "^".repeat(width)));
                 if let Some(help) = &self.help {
                     put(format_args!("{margin} = help: {help}\n"));
@@ -68,20 +74,24 @@ impl Diagnostic {
 /// The most columns of a line that are shown. Longer lines are cut around the problem.
 const SHOWN_COLUMNS_MAX: usize = 160;
 
-/// Returns the part of the line to show, and white space up to the column. Keeps tabs, so that the caret is at the right place whatever
-/// the terminal's tab stops are, and replaces other control characters.
+/// Returns the part of the line to show, and white space up to the column. Keeps tabs, so that the
+/// caret is at the right place whatever the terminal's tab stops are, and replaces other control
+/// characters.
 fn clip(line: &str, column: u32) -> (String, String) {
     let column = (column.max(1) - 1) as usize;
-    let skipped = if column > SHOWN_COLUMNS_MAX * 3 / 4 { column - SHOWN_COLUMNS_MAX / 4 } else { 0 };
+    let skipped =
+        if column > SHOWN_COLUMNS_MAX * 3 / 4 { column - SHOWN_COLUMNS_MAX / 4 } else { 0 };
     let visible = |c: char| if c.is_control() && c != '\t' { '\u{fffd}' } else { c };
     let shown: String = line.chars().skip(skipped).take(SHOWN_COLUMNS_MAX).map(visible).collect();
-    let pad = shown.chars().take(column - skipped).map(|c| if c == '\t' { '\t' } else { ' ' }).collect();
+    let pad =
+        shown.chars().take(column - skipped).map(|c| if c == '\t' { '\t' } else { ' ' }).collect();
     (shown, pad)
 }
 
 /// Renders all problems, with their number at the end.
 pub fn render_all(diagnostics: &[Diagnostic], file_name: &str, text: &str) -> String {
-    let mut out: String = diagnostics.iter().map(|diagnostic| diagnostic.render(file_name, text) + "\n").collect();
+    let mut out: String =
+        diagnostics.iter().map(|diagnostic| diagnostic.render(file_name, text) + "\n").collect();
     let count = diagnostics.len();
     out.push_str(&format!("{file_name}: {count} problem{}\n", if count == 1 { "" } else { "s" }));
     out

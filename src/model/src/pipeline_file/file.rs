@@ -33,8 +33,8 @@ pub(crate) const CACHES_MAX: usize = 16;
 
 /// A parsed `swell.toml`: how a repository is built, run and rolled out.
 ///
-/// In JSON it has the structure of the file. In MessagePack it is one binary value with named fields, whatever the encoding around it, so
-/// that older and newer versions can read it.
+/// In JSON it has the structure of the file. In MessagePack it is one binary value with named
+/// fields, whatever the encoding around it, so that older and newer versions can read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Default)]
 #[serde(default, remote = "Self")]
 #[schemars(deny_unknown_fields)]
@@ -43,7 +43,8 @@ pub struct PipelineFile {
     pub paths: Vec<String>,
     /// Globs of files whose change alone does not start a build.
     pub paths_ignore: Vec<String>,
-    /// Paths of other pipeline files in the repository. A push that concerns one of them also starts a build.
+    /// Paths of other pipeline files in the repository. A push that concerns one of them also
+    /// starts a build.
     pub depends_on: Vec<String>,
     /// The first phase, and settings of all phases.
     pub build: Build,
@@ -77,13 +78,18 @@ impl PipelineFile {
     /// All problems in the order of their lines, at most 100. If the text is not TOML, only that.
     pub fn parse(text: &str) -> Result<Self, Vec<Diagnostic>> {
         if text.len() > FILE_BYTES_MAX {
-            let message = format!("the file has {} bytes, at most {FILE_BYTES_MAX} are read", text.len());
+            let message =
+                format!("the file has {} bytes, at most {FILE_BYTES_MAX} are read", text.len());
             return Err(vec![Marks::default().diagnostic("", "too_large", message, None)]);
         }
         let (table, errors) = DeTable::parse_recoverable(text);
         if !errors.is_empty() {
             let source = Source::new(text);
-            return Err(errors.iter().take(DIAGNOSTICS_MAX).map(|error| syntax_error(&source, error)).collect());
+            return Err(errors
+                .iter()
+                .take(DIAGNOSTICS_MAX)
+                .map(|error| syntax_error(&source, error))
+                .collect());
         }
         let reader = Reader::new(text);
         let mut file = Self::read(&Section::root(&reader, table.get_ref()));
@@ -104,8 +110,10 @@ impl PipelineFile {
         };
         let file = Self {
             paths: root.or("paths", Vec::new(), |value| read_globs(&value, PATHS_MAX)),
-            paths_ignore: root.or("paths_ignore", Vec::new(), |value| read_globs(&value, PATHS_MAX)),
-            depends_on: root.or("depends_on", Vec::new(), |value| read_dependencies(&value, PATHS_MAX)),
+            paths_ignore: root
+                .or("paths_ignore", Vec::new(), |value| read_globs(&value, PATHS_MAX)),
+            depends_on: root
+                .or("depends_on", Vec::new(), |value| read_dependencies(&value, PATHS_MAX)),
             build: root.or("build", Build::default(), Build::read),
             cache: root.or("cache", Vec::new(), caches),
             test: root.opt("test", Test::read),
@@ -133,40 +141,64 @@ impl PipelineFile {
         self.deploy.get(environment).cloned().unwrap_or_default()
     }
 
-    /// The service that the HTTP gate `gate` checks: the one that it names, else the only one that speaks HTTP.
+    /// The service that the HTTP gate `gate` checks: the one that it names, else the only one that
+    /// speaks HTTP.
     pub fn service_of(&self, gate: &super::Gate) -> Option<&ServiceName> {
         let is_meant = |name: &ServiceName| gate.service.as_ref().is_none_or(|named| named == name);
-        let mut speaking = self.service.iter().filter(|(name, service)| service.speaks_http() && is_meant(name));
+        let mut speaking =
+            self.service.iter().filter(|(name, service)| service.speaks_http() && is_meant(name));
         speaking.next().filter(|_| speaking.next().is_none()).map(|(name, _)| name)
     }
 
-    /// The service whose settings `task` gets: the one that it names, else the first that speaks HTTP, else the first.
+    /// The service whose settings `task` gets: the one that it names, else the first that speaks
+    /// HTTP, else the first.
     pub fn service_of_task<'f>(&'f self, task: &'f Task) -> Option<&'f ServiceName> {
-        let speaking = self.service.iter().find(|(_, service)| service.speaks_http()).map(|(name, _)| name);
+        let speaking =
+            self.service.iter().find(|(_, service)| service.speaks_http()).map(|(name, _)| name);
         task.service.as_ref().or(speaking).or(self.service.keys().next())
     }
 
-    /// How `task` runs in `environment`: as its service does, with its own command, variables and secrets, and without ports. Variables
-    /// that need a port are left out.
+    /// How `task` runs in `environment`: as its service does, with its own command, variables and
+    /// secrets, and without ports. Variables that need a port are left out.
     pub fn task_as_service(&self, task: &Task, environment: &EnvironmentName) -> Service {
-        let mut service = self.service_of_task(task).and_then(|name| self.service.get(name)).cloned().unwrap_or_default();
-        service.env.extend(self.environment.get(environment).into_iter().flat_map(|settings| settings.env.clone()));
-        let has_port = |text: &str| variables(text).is_ok_and(|all| all.iter().any(|one| matches!(one, Variable::Port(_))));
+        let mut service = self
+            .service_of_task(task)
+            .and_then(|name| self.service.get(name))
+            .cloned()
+            .unwrap_or_default();
+        service.env.extend(
+            self.environment.get(environment).into_iter().flat_map(|settings| settings.env.clone()),
+        );
+        let has_port = |text: &str| {
+            variables(text).is_ok_and(|all| all.iter().any(|one| matches!(one, Variable::Port(_))))
+        };
         service.env.retain(|name, text| !has_port(text) && !task.secrets.contains_key(name));
         service.secrets.retain(|name, _| !task.env.contains_key(name));
         service.env.extend(task.env.clone());
         service.secrets.extend(task.secrets.clone());
-        Service { command: task.command.clone(), ports: BTreeMap::new(), health: Default::default(), instances: None, ..service }
+        Service {
+            command: task.command.clone(),
+            ports: BTreeMap::new(),
+            health: Default::default(),
+            instances: None,
+            ..service
+        }
     }
 
-    /// Whether a build of the file gives something to deploy: it packages files, or every service has an image.
+    /// Whether a build of the file gives something to deploy: it packages files, or every service
+    /// has an image.
     pub fn can_be_built(&self) -> bool {
-        self.package.is_some() || !self.service.is_empty() && self.service.values().all(|service| service.image.is_some())
+        self.package.is_some()
+            || !self.service.is_empty()
+                && self.service.values().all(|service| service.image.is_some())
     }
 
     /// The layers of all pinned images. One that several services have comes several times.
     pub fn layers(&self) -> impl Iterator<Item = &Layer> {
-        self.service.values().filter_map(|service| service.pinned.as_ref()).flat_map(|image| &image.layers)
+        self.service
+            .values()
+            .filter_map(|service| service.pinned.as_ref())
+            .flat_map(|image| &image.layers)
     }
 
     /// Whether the old instance of a service stops before the new one starts.
@@ -174,9 +206,15 @@ impl PipelineFile {
         self.service.values().any(|service| service.start == Start::InPlace)
     }
 
-    /// Returns the variables of `service` in `environment`, before `${…}` is expanded. Those of the environment override the service's own.
-    pub fn env_of(&self, service: &ServiceName, environment: &EnvironmentName) -> BTreeMap<String, String> {
-        let mut env = self.service.get(service).map(|service| service.env.clone()).unwrap_or_default();
+    /// Returns the variables of `service` in `environment`, before `${…}` is expanded. Those of the
+    /// environment override the service's own.
+    pub fn env_of(
+        &self,
+        service: &ServiceName,
+        environment: &EnvironmentName,
+    ) -> BTreeMap<String, String> {
+        let mut env =
+            self.service.get(service).map(|service| service.env.clone()).unwrap_or_default();
         if let Some(settings) = self.environment.get(environment) {
             env.extend(settings.env.clone());
         }
@@ -197,8 +235,17 @@ fn read_all<K: std::str::FromStr<Err: std::fmt::Display> + Ord, T>(
 
 fn syntax_error(source: &Source<'_>, error: &toml::de::Error) -> Diagnostic {
     let Place { line, column, end_column } = source.place(error.span().unwrap_or(0..0));
-    let message = format!("this is not TOML: {}", error.message().lines().collect::<Vec<_>>().join(", "));
-    Diagnostic { line, column, end_column, path: String::new(), message, help: None, code: "syntax" }
+    let message =
+        format!("this is not TOML: {}", error.message().lines().collect::<Vec<_>>().join(", "));
+    Diagnostic {
+        line,
+        column,
+        end_column,
+        path: String::new(),
+        message,
+        help: None,
+        code: "syntax",
+    }
 }
 
 impl Serialize for PipelineFile {
@@ -232,6 +279,7 @@ impl de::Visitor<'_> for PackedVisitor {
     }
 
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<PipelineFile, E> {
-        PipelineFile::deserialize(&mut rmp_serde::Deserializer::from_read_ref(bytes)).map_err(E::custom)
+        PipelineFile::deserialize(&mut rmp_serde::Deserializer::from_read_ref(bytes))
+            .map_err(E::custom)
     }
 }

@@ -1,4 +1,5 @@
-//! `gates` of `[deploy.NAME]`: HTTP checks, Prometheus queries and commands that a release must pass. Knows nothing of how they are run.
+//! `gates` of `[deploy.NAME]`: HTTP checks, Prometheus queries and commands that a release must
+//! pass. Knows nothing of how they are run.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,16 +27,19 @@ const POINTS_MAX: u64 = 20;
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Gate {
-    /// Path that the leading server requests from the new instances, ten times a second. A status from 200 to 399 is a success.
+    /// Path that the leading server requests from the new instances, ten times a second. A status
+    /// from 200 to 399 is a success.
     #[schemars(with = "String")]
     pub http: Option<String>,
-    /// The service whose instances get these requests, or whose settings `command` gets. Default: the service that speaks HTTP.
+    /// The service whose instances get these requests, or whose settings `command` gets. Default:
+    /// the service that speaks HTTP.
     #[schemars(with = "String")]
     pub service: Option<ServiceName>,
     /// Share of these requests that must succeed. Default: 100%.
     #[schemars(with = "schema::ShareText")]
     pub success: Option<BasisPoints>,
-    /// PromQL query that gives one number. `${release}`, `${pipeline}` and `${environment}` are replaced.
+    /// PromQL query that gives one number. `${release}`, `${pipeline}` and `${environment}` are
+    /// replaced.
     #[schemars(with = "String")]
     pub prometheus: Option<String>,
     /// Upper bound of the query's value, exclusive.
@@ -47,7 +51,8 @@ pub struct Gate {
     /// Runs the query for both releases, and compares their values over the bake.
     #[schemars(with = "Compare")]
     pub compare: Option<Compare>,
-    /// A command of the release that runs once in each bake, as an idempotent task, and must exit with status 0.
+    /// A command of the release that runs once in each bake, as an idempotent task, and must exit
+    /// with status 0.
     pub command: Vec<String>,
     /// What happens when the gate fails. Default: "pause" with `compare`, else "rollback".
     #[schemars(with = "OnFailure")]
@@ -75,33 +80,45 @@ pub enum OnFailure {
 }
 
 impl Gate {
-    /// The effect of a failure, with its default. A comparison of correlated samples can fail a good release, so it only pauses.
+    /// The effect of a failure, with its default. A comparison of correlated samples can fail a
+    /// good release, so it only pauses.
     pub fn on_failure(&self) -> OnFailure {
-        self.on_failure.unwrap_or(if self.compare.is_some() { OnFailure::Pause } else { OnFailure::Rollback })
+        self.on_failure.unwrap_or(if self.compare.is_some() {
+            OnFailure::Pause
+        } else {
+            OnFailure::Rollback
+        })
     }
 
     /// The Prometheus query about `release` in `environment`. Empty for an HTTP gate.
     pub fn query(&self, release: &ReleaseId, environment: &EnvironmentName) -> String {
         let query = self.prometheus.as_deref().unwrap_or_default();
-        let query = query.replace("${release}", &release.to_string()).replace("${pipeline}", release.pipeline.as_str());
+        let query = query
+            .replace("${release}", &release.to_string())
+            .replace("${pipeline}", release.pipeline.as_str());
         query.replace("${environment}", environment.as_str())
     }
 
     /// Whether `value` is within `below` and `above`.
     pub fn allows(&self, value: f64) -> bool {
-        self.below.is_none_or(|bound| value < bound.as_f64()) && self.above.is_none_or(|bound| value > bound.as_f64())
+        self.below.is_none_or(|bound| value < bound.as_f64())
+            && self.above.is_none_or(|bound| value > bound.as_f64())
     }
 
-    /// Time between two values of a comparison over `bake`: at least the longest range in the query, so that no two windows overlap.
+    /// Time between two values of a comparison over `bake`: at least the longest range in the
+    /// query, so that no two windows overlap.
     pub fn window(&self, bake: Millis) -> Millis {
         let ranges = self.prometheus.iter().flat_map(|query| query.split('[').skip(1));
-        let longest = ranges.filter_map(|rest| rest.split([']', ':']).next()?.trim().parse::<Millis>().ok()).max();
+        let longest = ranges
+            .filter_map(|rest| rest.split([']', ':']).next()?.trim().parse::<Millis>().ok())
+            .max();
         longest.unwrap_or_default().max(Millis(bake.0 / POINTS_MAX)).max(Millis::from_secs(1))
     }
 
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
-        let number = |value: Value<'_>| value.decimal(Thousandths(0), Thousandths::whole(1_000_000_000_000));
+        let number =
+            |value: Value<'_>| value.decimal(Thousandths(0), Thousandths::whole(1_000_000_000_000));
         let comparisons = [("not-higher", Compare::NotHigher), ("not-lower", Compare::NotLower)];
         let effects = [("rollback", OnFailure::Rollback), ("pause", OnFailure::Pause)];
         let gate = Self {
@@ -120,28 +137,54 @@ impl Gate {
         Some(gate)
     }
 
-    /// Goes by the keys that are written, so that a key with a bad value is not reported as missing too.
+    /// Goes by the keys that are written, so that a key with a bad value is not reported as missing
+    /// too.
     fn report_contradiction(&self, section: &Section<'_>) {
         let has = |key: &str| section.get(key).is_some();
         let has_bound = has("below") || has("above");
-        let (problem, help) = if ["http", "prometheus", "command"].into_iter().filter(|key| has(key)).count() != 1 {
-            ("must have exactly one of `http`, `prometheus` and `command`", "write each check as a gate of its own")
-        } else if has("command") && (has_bound || has("compare") || has("success")) {
-            ("is a command gate, which takes no `below`, `above`, `compare` or `success`", "remove that key")
-        } else if has("http") && (has_bound || has("compare")) {
-            ("is an HTTP gate, which takes no `below`, `above` or `compare`", "write { http = \"/health\", success = \"99%\" }")
-        } else if has("prometheus") && (has("success") || has("service")) {
-            ("is a Prometheus gate, which takes no `success` or `service`", "remove that key")
-        } else if has("prometheus") && has_bound == has("compare") {
-            ("needs either a bound (`below`, `above`) or `compare`", "write { prometheus = \"queue_depth\", below = 1000 }")
-        } else if self.below.zip(self.above).is_some_and(|(below, above)| below <= above) {
-            ("can never pass, because no value is within its bounds", "let `below` be greater than `above`")
-        } else if self.compare.is_some() && self.prometheus.as_ref().is_some_and(|query| !query.contains("${release}")) {
-            ("compares two releases, but its query names none", "add the label release=\"${release}\" to the query")
-        } else {
-            return;
-        };
-        section.report("contradiction", format!("`{}` {problem}", section.path), Some(help.to_owned()));
+        let (problem, help) =
+            if ["http", "prometheus", "command"].into_iter().filter(|key| has(key)).count() != 1 {
+                (
+                    "must have exactly one of `http`, `prometheus` and `command`",
+                    "write each check as a gate of its own",
+                )
+            } else if has("command") && (has_bound || has("compare") || has("success")) {
+                (
+                    "is a command gate, which takes no `below`, `above`, `compare` or `success`",
+                    "remove that key",
+                )
+            } else if has("http") && (has_bound || has("compare")) {
+                (
+                    "is an HTTP gate, which takes no `below`, `above` or `compare`",
+                    "write { http = \"/health\", success = \"99%\" }",
+                )
+            } else if has("prometheus") && (has("success") || has("service")) {
+                ("is a Prometheus gate, which takes no `success` or `service`", "remove that key")
+            } else if has("prometheus") && has_bound == has("compare") {
+                (
+                    "needs either a bound (`below`, `above`) or `compare`",
+                    "write { prometheus = \"queue_depth\", below = 1000 }",
+                )
+            } else if self.below.zip(self.above).is_some_and(|(below, above)| below <= above) {
+                (
+                    "can never pass, because no value is within its bounds",
+                    "let `below` be greater than `above`",
+                )
+            } else if self.compare.is_some()
+                && self.prometheus.as_ref().is_some_and(|query| !query.contains("${release}"))
+            {
+                (
+                    "compares two releases, but its query names none",
+                    "add the label release=\"${release}\" to the query",
+                )
+            } else {
+                return;
+            };
+        section.report(
+            "contradiction",
+            format!("`{}` {problem}", section.path),
+            Some(help.to_owned()),
+        );
     }
 }
 
@@ -149,7 +192,9 @@ fn read_query(value: Value<'_>) -> Option<String> {
     let query = value.text(r#""max(queue_depth)""#)?;
     // `${1}` is a group of `label_replace`.
     let mut names = query.split("${").skip(1).filter_map(|rest| rest.split('}').next());
-    let is_known = |name: &str| ["release", "pipeline", "environment"].contains(&name) || name.parse::<u8>().is_ok();
+    let is_known = |name: &str| {
+        ["release", "pipeline", "environment"].contains(&name) || name.parse::<u8>().is_ok()
+    };
     if let Some(name) = names.find(|name| !is_known(name)) {
         let help = Some("a query can use ${release}, ${pipeline} and ${environment}".to_owned());
         value.report("bad_variable", format!("`${{{name}}}` is not a variable of a query"), help);
@@ -157,7 +202,11 @@ fn read_query(value: Value<'_>) -> Option<String> {
     }
     if query.len() > QUERY_BYTES_MAX {
         let help = Some("move a part of it into a recording rule".to_owned());
-        value.report("bad_value", format!("the query is longer than {QUERY_BYTES_MAX} bytes"), help);
+        value.report(
+            "bad_value",
+            format!("the query is longer than {QUERY_BYTES_MAX} bytes"),
+            help,
+        );
         return None;
     }
     Some(query)

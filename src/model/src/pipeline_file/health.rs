@@ -11,20 +11,23 @@ use crate::pipeline_file::{
 };
 use crate::{ids::PortName, routing::table::ServiceKey, units::Millis};
 
-/// Health checks of a service. It is healthy when its probe has passed for `min_healthy` without a restart, and must first pass within
-/// `start_timeout`. A service without a probe is healthy while it runs.
+/// Health checks of a service. It is healthy when its probe has passed for `min_healthy` without a
+/// restart, and must first pass within `start_timeout`. A service without a probe is healthy while
+/// it runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Health {
-    /// Name of the port to probe: by a TCP connection, or by an HTTP request with `http`. Default with `http`: the only port of the
-    /// service.
+    /// Name of the port to probe: by a TCP connection, or by an HTTP request with `http`. Default
+    /// with `http`: the only port of the service.
     #[schemars(with = "String")]
     pub port: Option<PortName>,
-    /// Path of an HTTP probe: a GET request must be answered with a status from 200 to 299. Redirects within the host are followed.
+    /// Path of an HTTP probe: a GET request must be answered with a status from 200 to 299.
+    /// Redirects within the host are followed.
     #[schemars(with = "String")]
     pub http: Option<String>,
-    /// The `Host` of HTTP probes and gates. It may contain `${service}`, `${pipeline}` and `${environment}`. Default: those three, joined by dots.
+    /// The `Host` of HTTP probes and gates. It may contain `${service}`, `${pipeline}` and
+    /// `${environment}`. Default: those three, joined by dots.
     #[schemars(with = "String")]
     pub host: Option<String>,
     /// Command that must exit with 0, run with the user, limits and variables of the service.
@@ -41,7 +44,8 @@ pub struct Health {
     /// Time for which probes must pass before the service is healthy, such as "10s" (0s to 1h).
     #[schemars(with = "schema::DurationText")]
     pub min_healthy: Millis,
-    /// Time for which an instance may stay unhealthy before it is replaced, such as "30s" (0s to 1d). With "0s" it never is.
+    /// Time for which an instance may stay unhealthy before it is replaced, such as "30s" (0s to
+    /// 1d). With "0s" it never is.
     #[schemars(with = "schema::DurationText")]
     pub restart_after: Millis,
 }
@@ -92,8 +96,12 @@ impl Health {
 
     /// The host name under which probes and gates ask `service`.
     pub fn host_of(&self, service: &ServiceKey) -> String {
-        let names = [service.service.as_str(), service.pipeline.as_str(), service.environment.as_str()];
-        self.host.as_deref().and_then(|host| fill_host(host, names)).unwrap_or_else(|| service.host_prefix())
+        let names =
+            [service.service.as_str(), service.pipeline.as_str(), service.environment.as_str()];
+        self.host
+            .as_deref()
+            .and_then(|host| fill_host(host, names))
+            .unwrap_or_else(|| service.host_prefix())
     }
 
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
@@ -108,14 +116,23 @@ impl Health {
             command: section.or("command", Vec::new(), |value| read_command(&value)),
             interval: section.or("interval", default.interval, |value| value.duration(least, most)),
             timeout: section.or("timeout", default.timeout, |value| value.duration(least, most)),
-            start_timeout: section.or("start_timeout", default.start_timeout, |value| value.duration(Millis(100), hour)),
-            restart_after: section
-                .or("restart_after", default.restart_after, |value| value.duration(Millis(0), Millis(24 * hour.0))),
-            min_healthy: section.or("min_healthy", default.min_healthy, |value| value.duration(Millis(0), hour)),
+            start_timeout: section.or("start_timeout", default.start_timeout, |value| {
+                value.duration(Millis(100), hour)
+            }),
+            restart_after: section.or("restart_after", default.restart_after, |value| {
+                value.duration(Millis(0), Millis(24 * hour.0))
+            }),
+            min_healthy: section
+                .or("min_healthy", default.min_healthy, |value| value.duration(Millis(0), hour)),
         };
         if !health.command.is_empty() && (health.port.is_some() || health.http.is_some()) {
-            let message = format!("`{}` has a command and a port: only one of them can probe", section.path);
-            section.report("contradiction", message, Some("keep `command`, or `port` with or without `http`".to_owned()));
+            let message =
+                format!("`{}` has a command and a port: only one of them can probe", section.path);
+            section.report(
+                "contradiction",
+                message,
+                Some("keep `command`, or `port` with or without `http`".to_owned()),
+            );
         }
         section.finish();
         Some(health)
@@ -134,7 +151,9 @@ fn fill_host(host: &str, [service, pipeline, environment]: [&str; 3]) -> Option<
 
 fn read_host(value: Value<'_>) -> Option<String> {
     let host = value.text(r#""shop.example.com""#)?;
-    let is_name = |name: String| name.len() <= 253 && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
+    let is_name = |name: String| {
+        name.len() <= 253 && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c))
+    };
     if fill_host(&host, ["a"; 3]).is_some_and(is_name) {
         return Some(host);
     }

@@ -49,7 +49,9 @@ impl fmt::Display for Variable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Variable::Port(name) => write!(f, "port.{name}"),
-            word => f.write_str(WORDS.iter().find(|(_, variable)| variable == word).map_or("", |(text, _)| text)),
+            word => f.write_str(
+                WORDS.iter().find(|(_, variable)| variable == word).map_or("", |(text, _)| text),
+            ),
         }
     }
 }
@@ -83,7 +85,10 @@ fn variable(name: &str) -> Result<Variable, InterpolationError> {
         Some(word) => format!("did you mean `${{{word}}}`?"),
         None => {
             let words: Vec<_> = WORDS.iter().map(|(word, _)| *word).collect();
-            format!("there are port.NAME, {}; write `$${{` for the characters themselves", words.join(", "))
+            format!(
+                "there are port.NAME, {}; write `$${{` for the characters themselves",
+                words.join(", ")
+            )
         }
     };
     Err(InterpolationError::Unknown { name: name.chars().take(80).collect(), hint })
@@ -101,7 +106,9 @@ fn pieces(text: &str) -> impl Iterator<Item = Result<Piece<'_>, InterpolationErr
         if rest.is_empty() {
             return None;
         }
-        let Some(dollar) = rest.find('$') else { return Some(Ok(Piece::Text(std::mem::take(&mut rest)))) };
+        let Some(dollar) = rest.find('$') else {
+            return Some(Ok(Piece::Text(std::mem::take(&mut rest))));
+        };
         let (before, after) = rest.split_at(dollar);
         if !before.is_empty() {
             rest = after;
@@ -139,20 +146,28 @@ pub(super) fn escape(value: &str) -> String {
     value.replace("${", "$${")
 }
 
-/// Replaces each `${…}` by the value that `lookup` returns, and each `$${` by `${`. Values are not expanded again.
+/// Replaces each `${…}` by the value that `lookup` returns, and each `$${` by `${`. Values are not
+/// expanded again.
 ///
 /// An IPv6 `${address}` gets brackets where it needs them: after `//` or `@`, and before a `:`.
-pub fn expand(text: &str, lookup: impl Fn(&Variable) -> Option<String>) -> Result<String, InterpolationError> {
+pub fn expand(
+    text: &str,
+    lookup: impl Fn(&Variable) -> Option<String>,
+) -> Result<String, InterpolationError> {
     let mut expanded = String::with_capacity(text.len());
     let mut pieces = pieces(text).peekable();
     while let Some(piece) = pieces.next() {
         match piece? {
             Piece::Text(text) => expanded.push_str(text),
             Piece::Variable(variable) => {
-                let value = lookup(&variable).ok_or_else(|| InterpolationError::NoValue(variable.to_string()))?;
-                let has_port = matches!(pieces.peek(), Some(Ok(Piece::Text(next))) if next.starts_with(':'));
-                let is_in_authority = has_port || expanded.ends_with("//") || expanded.ends_with('@');
-                let needs_brackets = variable == Variable::Address && value.contains(':') && is_in_authority;
+                let value = lookup(&variable)
+                    .ok_or_else(|| InterpolationError::NoValue(variable.to_string()))?;
+                let has_port =
+                    matches!(pieces.peek(), Some(Ok(Piece::Text(next))) if next.starts_with(':'));
+                let is_in_authority =
+                    has_port || expanded.ends_with("//") || expanded.ends_with('@');
+                let needs_brackets =
+                    variable == Variable::Address && value.contains(':') && is_in_authority;
                 expanded.push_str(&if needs_brackets { format!("[{value}]") } else { value });
             }
         }
@@ -178,9 +193,19 @@ mod tests {
     #[test]
     fn fills_in_and_escapes() {
         assert_eq!(expand("0.0.0.0:${port.http}", lookup).unwrap(), "0.0.0.0:8080");
-        assert_eq!(expand("$${release} costs $5 $$ $", lookup).unwrap(), "${release} costs $5 $$ $");
-        assert_eq!(expand("r${release}", lookup).unwrap(), "r${zone}", "what is filled in is not looked at again");
-        assert_eq!(expand("${target}", lookup).unwrap_err().to_string(), "`${target}` has no value here");
+        assert_eq!(
+            expand("$${release} costs $5 $$ $", lookup).unwrap(),
+            "${release} costs $5 $$ $"
+        );
+        assert_eq!(
+            expand("r${release}", lookup).unwrap(),
+            "r${zone}",
+            "what is filled in is not looked at again"
+        );
+        assert_eq!(
+            expand("${target}", lookup).unwrap_err().to_string(),
+            "`${target}` has no value here"
+        );
     }
 
     #[test]
@@ -197,7 +222,10 @@ mod tests {
     fn ipv6_address_has_brackets_only_where_it_needs_them() {
         let fill = |text| expand(text, |_| Some("fd00::1".to_owned())).unwrap();
         let texts = ["${address}", "${address}:80", "http://${address}/", "[${address}]:80"];
-        assert_eq!(texts.map(fill), ["fd00::1", "[fd00::1]:80", "http://[fd00::1]/", "[fd00::1]:80"]);
+        assert_eq!(
+            texts.map(fill),
+            ["fd00::1", "[fd00::1]:80", "http://[fd00::1]/", "[fd00::1]:80"]
+        );
     }
 
     proptest! {

@@ -4,15 +4,17 @@ use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
 
 use crate::pipeline_file::read::Value;
 
-/// The longest glob, and the most braces in it. Its compiler recurses into each, and a stack that overflows ends the process.
+/// The longest glob, and the most braces in it. Its compiler recurses into each, and a stack that
+/// overflows ends the process.
 const GLOB_BYTES_MAX: usize = 500;
 const BRACES_MAX: usize = 32;
 
 /// Decides by the names of the changed files whether a push concerns a pipeline.
 ///
-/// Globs are those of the globset crate, where `*` and `?` stay within a folder and `**` crosses folders. A push
-/// concerns the pipeline when some changed file matches one of `paths` (every file does if there are none) and none of
-/// `paths_ignore`. In doubt a push concerns it, since an unneeded build harms less than a missing one.
+/// Globs are those of the globset crate, where `*` and `?` stay within a folder and `**` crosses
+/// folders. A push concerns the pipeline when some changed file matches one of `paths` (every file
+/// does if there are none) and none of `paths_ignore`. In doubt a push concerns it, since an
+/// unneeded build harms less than a missing one.
 #[derive(Debug, Clone)]
 pub struct PathFilter {
     /// None: every file.
@@ -25,30 +27,41 @@ pub struct PathFilter {
 }
 
 impl PathFilter {
-    /// The most [`Self::steps`] that are worth taking: milliseconds for ordinary globs, seconds for those that are made to be slow.
+    /// The most [`Self::steps`] that are worth taking: milliseconds for ordinary globs, seconds for
+    /// those that are made to be slow.
     pub(crate) const STEPS_MAX: u64 = 1 << 30;
 
     /// A filter from globs. With an invalid glob, every push concerns the pipeline.
     pub fn new(paths: &[String], paths_ignore: &[String]) -> Self {
         let (wanted, ignored) = (glob_set(paths), glob_set(paths_ignore));
         let is_broken = wanted.is_err() || ignored.is_err();
-        let wild = |glob: &String| glob.find(['*', '?', '[', '{']).map_or(0, |first| (glob.len() - first) as u64);
+        let wild = |glob: &String| {
+            glob.find(['*', '?', '[', '{']).map_or(0, |first| (glob.len() - first) as u64)
+        };
         let wild_bytes = paths.iter().chain(paths_ignore).map(wild).sum();
-        Self { wanted: wanted.ok().flatten(), ignored: ignored.ok().flatten(), is_broken, wild_bytes }
+        Self {
+            wanted: wanted.ok().flatten(),
+            ignored: ignored.ok().flatten(),
+            is_broken,
+            wild_bytes,
+        }
     }
 
-    /// The work of matching `paths` at worst. The author of a commit chooses both them and the globs.
+    /// The work of matching `paths` at worst. The author of a commit chooses both them and the
+    /// globs.
     pub(crate) fn steps<'a>(&self, paths: impl IntoIterator<Item = &'a String>) -> u64 {
         self.wild_bytes.saturating_mul(paths.into_iter().map(|path| path.len() as u64).sum())
     }
 
-    /// Whether a push that changed these files (relative to the repository, with `/`) concerns the pipeline. An empty list always does:
-    /// it is of a first push, or of an empty commit that is meant to start a build.
+    /// Whether a push that changed these files (relative to the repository, with `/`) concerns the
+    /// pipeline. An empty list always does: it is of a first push, or of an empty commit that is
+    /// meant to start a build.
     pub fn concerns(&self, changed: &[String]) -> bool {
         if self.is_broken || changed.is_empty() {
             return true;
         }
-        let is_wanted = |path: &String| self.wanted.as_ref().is_none_or(|globs| globs.is_match(path));
+        let is_wanted =
+            |path: &String| self.wanted.as_ref().is_none_or(|globs| globs.is_match(path));
         changed.iter().any(|path| is_wanted(path) && !self.ignores(path))
     }
 
@@ -97,8 +110,10 @@ pub(super) fn read_globs(value: &Value<'_>, most: usize) -> Option<Vec<String>> 
             return None;
         }
         if trimmed.len() < text.len() {
-            let fixed = if text.ends_with('/') { format!("{trimmed}/**") } else { trimmed.to_owned() };
-            let message = format!("`{text}` matches no file: names are relative to the repository's root");
+            let fixed =
+                if text.ends_with('/') { format!("{trimmed}/**") } else { trimmed.to_owned() };
+            let message =
+                format!("`{text}` matches no file: names are relative to the repository's root");
             item.report("bad_glob", message, Some(format!("write \"{fixed}\"")));
             return None;
         }
@@ -110,7 +125,8 @@ pub(super) fn read_globs(value: &Value<'_>, most: usize) -> Option<Vec<String>> 
 /// Whether `path` names a file within a repository in the one way in which git lists it.
 pub(crate) fn is_repository_path(path: &str) -> bool {
     // To git, a colon in front begins options.
-    let inside = !path.starts_with(':') && path.split('/').all(|part| !matches!(part, "" | "." | ".."));
+    let inside =
+        !path.starts_with(':') && path.split('/').all(|part| !matches!(part, "" | "." | ".."));
     inside && path.len() <= 500 && !path.chars().any(char::is_control)
 }
 
@@ -122,7 +138,11 @@ pub(super) fn read_dependencies(value: &Value<'_>, most: usize) -> Option<Vec<St
         let path = item.text(example)?;
         if !is_repository_path(&path) || path.contains('*') {
             let help = format!("write it from the repository's root, such as {example}");
-            item.report("bad_path", format!("`{path}` is not the path of a pipeline file"), Some(help));
+            item.report(
+                "bad_path",
+                format!("`{path}` is not the path of a pipeline file"),
+                Some(help),
+            );
             return None;
         }
         paths.push(path);

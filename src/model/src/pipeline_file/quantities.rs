@@ -6,8 +6,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::units::ByteSize;
 
-/// A number of at least zero with three decimals: CPUs, ratios, thresholds. 1,500 is 1.5.
-/// Written as a number in TOML and JSON, kept as a whole number in state.
+/// A number of at least zero with three decimals: CPUs, ratios, thresholds. 1,500 is 1.5. Written
+/// as a number in TOML and JSON, kept as a whole number in state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Thousandths(pub u64);
 
@@ -27,7 +27,8 @@ impl Thousandths {
 
     fn from_f64(number: f64) -> Option<Self> {
         let nearest = Self((number * 1000.0).round() as u64);
-        // Up to the maximum the division rounds as the parser does, so only a number with more decimals differs.
+        // Up to the maximum the division rounds as the parser does, so only a number with more
+        // decimals differs.
         (nearest.0 <= THOUSANDTHS_MAX && nearest.as_f64() == number).then_some(nearest)
     }
 }
@@ -37,7 +38,9 @@ impl FromStr for Thousandths {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let number = text.parse::<f64>().ok().and_then(Self::from_f64);
-        number.ok_or_else(|| format!("{text} is not a number of at least 0 with at most three decimals, such as 1.5"))
+        number.ok_or_else(|| {
+            format!("{text} is not a number of at least 0 with at most three decimals, such as 1.5")
+        })
     }
 }
 
@@ -49,7 +52,11 @@ impl fmt::Display for Thousandths {
 
 impl Serialize for Thousandths {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() { serializer.serialize_f64(self.as_f64()) } else { self.0.serialize(serializer) }
+        if serializer.is_human_readable() {
+            serializer.serialize_f64(self.as_f64())
+        } else {
+            self.0.serialize(serializer)
+        }
     }
 }
 
@@ -59,8 +66,9 @@ impl<'de> Deserialize<'de> for Thousandths {
             return u64::deserialize(deserializer).map(Self);
         }
         let number = f64::deserialize(deserializer)?;
-        Self::from_f64(number)
-            .ok_or_else(|| de::Error::custom(format!("{number} has more than three decimals or is out of range")))
+        Self::from_f64(number).ok_or_else(|| {
+            de::Error::custom(format!("{number} has more than three decimals or is out of range"))
+        })
     }
 }
 
@@ -68,14 +76,17 @@ impl<'de> Deserialize<'de> for Thousandths {
 pub(super) mod exact_size {
     use super::*;
 
-    const UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    const UNITS: [(&str, u64); 4] =
+        [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
     pub fn serialize<S: Serializer>(size: &ByteSize, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() {
             return size.serialize(serializer);
         }
         match UNITS.iter().find(|(_, scale)| size.0 >= *scale && size.0.is_multiple_of(*scale)) {
-            Some((unit, scale)) => serializer.collect_str(&format_args!("{}{unit}", size.0 / scale)),
+            Some((unit, scale)) => {
+                serializer.collect_str(&format_args!("{}{unit}", size.0 / scale))
+            }
             None => serializer.collect_str(&format_args!("{}B", size.0)),
         }
     }
@@ -93,11 +104,16 @@ pub(super) mod exact_size_if_any {
     #[serde(transparent)]
     struct Exact(#[serde(with = "exact_size")] ByteSize);
 
-    pub fn serialize<S: Serializer>(size: &Option<ByteSize>, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(
+        size: &Option<ByteSize>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         size.map(Exact).serialize(serializer)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ByteSize>, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<ByteSize>, D::Error> {
         Option::deserialize(deserializer)
     }
 }
@@ -109,7 +125,9 @@ mod tests {
 
     #[test]
     fn number_with_three_decimals_is_read_exactly_although_no_double_equals_it() {
-        for (text, thousandths) in [("0", 0), ("1.005", 1005), ("1024.003", 1_024_003), ("1e12", 1_000_000_000_000_000)] {
+        for (text, thousandths) in
+            [("0", 0), ("1.005", 1005), ("1024.003", 1_024_003), ("1e12", 1_000_000_000_000_000)]
+        {
             assert_eq!(text.parse(), Ok(Thousandths(thousandths)), "{text}");
         }
     }
@@ -125,7 +143,9 @@ mod tests {
 
     #[test]
     fn size_is_written_in_the_largest_unit_that_is_exact() {
-        let written = |text: &str| exact_size::serialize(&text.parse().unwrap(), serde_json::value::Serializer).unwrap();
+        let written = |text: &str| {
+            exact_size::serialize(&text.parse().unwrap(), serde_json::value::Serializer).unwrap()
+        };
         assert_eq!(
             ["1024GiB", "1025GiB", "1025MiB", "1025KiB", "1025B"].map(written),
             ["1TiB", "1025GiB", "1025MiB", "1025KiB", "1025B"]

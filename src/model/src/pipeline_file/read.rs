@@ -1,8 +1,8 @@
-//! Reads a TOML tree value by value and collects every problem on the way, instead of stopping at the first.
-//! Knows TOML, positions and units; knows nothing of what the keys mean.
+//! Reads a TOML tree value by value and collects every problem on the way, instead of stopping at
+//! the first. Knows TOML, positions and units; knows nothing of what the keys mean.
 //!
-//! The code that reads a section asks for each possible key, and [`Section::finish`] reports all others as unknown. So each key is
-//! written down once, where it is used.
+//! The code that reads a section asks for each possible key, and [`Section::finish`] reports all
+//! others as unknown. So each key is written down once, where it is used.
 
 use std::{
     cell::RefCell,
@@ -31,7 +31,8 @@ pub(super) struct Place {
     pub end_column: u32,
 }
 
-/// The place of each key path in the source. All marks are equal, so that two files with the same values are.
+/// The place of each key path in the source. All marks are equal, so that two files with the same
+/// values are.
 #[derive(Clone, Default)]
 pub(super) struct Marks(pub BTreeMap<String, Place>);
 
@@ -65,7 +66,13 @@ impl Marks {
     }
 
     /// A problem at `path`.
-    pub fn diagnostic(&self, path: &str, code: &'static str, message: String, help: Option<String>) -> Diagnostic {
+    pub fn diagnostic(
+        &self,
+        path: &str,
+        code: &'static str,
+        message: String,
+        help: Option<String>,
+    ) -> Diagnostic {
         let Place { line, column, end_column } = self.place(path);
         Diagnostic { line, column, end_column, path: path.to_owned(), message, help, code }
     }
@@ -79,13 +86,15 @@ pub(super) struct Source<'t> {
 
 impl<'t> Source<'t> {
     pub fn new(text: &'t str) -> Self {
-        let breaks = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n').map(|(at, _)| at + 1);
+        let breaks =
+            text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n').map(|(at, _)| at + 1);
         Self { text, line_starts: std::iter::once(0).chain(breaks).collect() }
     }
 
     /// The place of a span of bytes; one that runs over several lines ends with its first.
     pub fn place(&self, span: Range<usize>) -> Place {
-        let (start, end) = (self.text.floor_char_boundary(span.start), self.text.floor_char_boundary(span.end));
+        let (start, end) =
+            (self.text.floor_char_boundary(span.start), self.text.floor_char_boundary(span.end));
         let line = self.line_starts.partition_point(|line_start| *line_start <= start) - 1;
         let line_start = self.line_starts[line];
         let rest = &self.text[line_start..];
@@ -109,11 +118,26 @@ impl<'t> Reader<'t> {
     }
 
     /// Adds a problem with a stretch of the source.
-    pub fn report(&self, span: Range<usize>, path: &str, code: &'static str, message: String, help: Option<String>) {
+    pub fn report(
+        &self,
+        span: Range<usize>,
+        path: &str,
+        code: &'static str,
+        message: String,
+        help: Option<String>,
+    ) {
         let mut found = self.found.borrow_mut();
         if found.len() < DIAGNOSTICS_MAX {
             let Place { line, column, end_column } = self.source.place(span);
-            found.push(Diagnostic { line, column, end_column, path: path.to_owned(), message, help, code });
+            found.push(Diagnostic {
+                line,
+                column,
+                end_column,
+                path: path.to_owned(),
+                message,
+                help,
+                code,
+            });
         }
     }
 
@@ -149,7 +173,11 @@ impl<'r> Value<'r> {
             DeValue::Array(_) => "a list",
             DeValue::Table(_) => "a table",
         };
-        self.report("wrong_type", format!("`{}` must be {expected}, found {found}", self.path), None);
+        self.report(
+            "wrong_type",
+            format!("`{}` must be {expected}, found {found}", self.path),
+            None,
+        );
         None
     }
 
@@ -180,7 +208,9 @@ impl<'r> Value<'r> {
     pub fn text(&self, example: &str) -> Option<String> {
         match self.value.as_str() {
             None => self.wrong(format_args!("a text such as {example}")),
-            Some(text) if text.trim().is_empty() => self.bad(format_args!("an empty text; write one such as {example}")),
+            Some(text) if text.trim().is_empty() => {
+                self.bad(format_args!("an empty text; write one such as {example}"))
+            }
             Some(_) => self.any_text(),
         }
     }
@@ -201,7 +231,9 @@ impl<'r> Value<'r> {
     pub fn parsed<T: FromStr<Err: fmt::Display>>(&self, example: &str) -> Option<T> {
         match self.value.as_str() {
             None => self.wrong(format_args!("a text such as {example}")),
-            Some(text) => text.parse().map_or_else(|error: T::Err| self.bad(clip(&error.to_string())), Some),
+            Some(text) => {
+                text.parse().map_or_else(|error: T::Err| self.bad(clip(&error.to_string())), Some)
+            }
         }
     }
 
@@ -224,7 +256,9 @@ impl<'r> Value<'r> {
     /// A count or a share.
     pub fn amount(&self) -> Option<Amount> {
         match self.value {
-            DeValue::Integer(_) => Some(Amount::Count(self.integer(0, u64::from(u32::MAX))? as u32)),
+            DeValue::Integer(_) => {
+                Some(Amount::Count(self.integer(0, u64::from(u32::MAX))? as u32))
+            }
             DeValue::String(_) => self.parsed(""),
             _ => self.wrong(r#"a count such as 3 or a share such as "10%""#),
         }
@@ -261,13 +295,15 @@ impl<'r> Value<'r> {
 
     /// One of the given words.
     pub fn word<T: Copy>(&self, words: &[(&str, T)]) -> Option<T> {
-        let listed = words.iter().map(|(word, _)| format!("\"{word}\"")).collect::<Vec<_>>().join(", ");
+        let listed =
+            words.iter().map(|(word, _)| format!("\"{word}\"")).collect::<Vec<_>>().join(", ");
         let listed = if words.len() == 1 { listed } else { format!("one of {listed}") };
         let Some(text) = self.value.as_str() else { return self.wrong(listed) };
         if let Some((_, meaning)) = words.iter().find(|(word, _)| *word == text) {
             return Some(*meaning);
         }
-        let help = nearest(text, words.iter().map(|(word, _)| *word)).map(|word| format!("did you mean \"{word}\"?"));
+        let help = nearest(text, words.iter().map(|(word, _)| *word))
+            .map(|word| format!("did you mean \"{word}\"?"));
         self.report("bad_value", format!("`{}` must be {listed}", self.path), help);
         None
     }
@@ -276,13 +312,26 @@ impl<'r> Value<'r> {
     pub fn items(&self, expected: &str, most: usize) -> Option<Vec<Value<'r>>> {
         let Some(list) = self.value.as_array() else { return self.wrong(expected) };
         if list.len() > most {
-            self.report("too_many", format!("`{}` has {} entries, at most {most} are possible", self.path, list.len()), None);
+            self.report(
+                "too_many",
+                format!("`{}` has {} entries, at most {most} are possible", self.path, list.len()),
+                None,
+            );
             return None;
         }
         let item = |(index, item): (usize, &'r toml::Spanned<DeValue<'r>>)| {
             let path = format!("{}[{index}]", self.path);
-            self.reader.marks.borrow_mut().insert(path.clone(), self.reader.source.place(item.span()));
-            Value { reader: self.reader, path, span: item.span(), key_span: item.span(), value: item.get_ref() }
+            self.reader
+                .marks
+                .borrow_mut()
+                .insert(path.clone(), self.reader.source.place(item.span()));
+            Value {
+                reader: self.reader,
+                path,
+                span: item.span(),
+                key_span: item.span(),
+                value: item.get_ref(),
+            }
         };
         Some(list.iter().enumerate().map(item).collect())
     }
@@ -297,7 +346,9 @@ impl<'r> Value<'r> {
 
     /// A table with known keys, for [`Section::get`].
     pub fn section(&self) -> Option<Section<'r>> {
-        let DeValue::Table(table) = self.value else { return self.wrong("a table of keys and values") };
+        let DeValue::Table(table) = self.value else {
+            return self.wrong("a table of keys and values");
+        };
         Some(Section {
             reader: self.reader,
             path: self.path.clone(),
@@ -307,11 +358,19 @@ impl<'r> Value<'r> {
         })
     }
 
-    /// The entries, at most `most`, of a table whose keys are names of type `K`. Reports keys that are not.
-    pub fn entries<K: FromStr<Err: fmt::Display> + Ord>(&self, most: usize) -> Option<BTreeMap<K, Value<'r>>> {
+    /// The entries, at most `most`, of a table whose keys are names of type `K`. Reports keys that
+    /// are not.
+    pub fn entries<K: FromStr<Err: fmt::Display> + Ord>(
+        &self,
+        most: usize,
+    ) -> Option<BTreeMap<K, Value<'r>>> {
         let section = self.section()?;
         if section.table.len() > most {
-            let message = format!("`{}` has {} entries, at most {most} are possible", self.path, section.table.len());
+            let message = format!(
+                "`{}` has {} entries, at most {most} are possible",
+                self.path,
+                section.table.len()
+            );
             self.reader.report(section.span, &self.path, "too_many", message, None);
             return None;
         }
@@ -322,7 +381,13 @@ impl<'r> Value<'r> {
                 (Ok(parsed), Some(value)) => drop(entries.insert(parsed, value)),
                 (Err(error), _) => {
                     let message = clip(&K::Err::to_string(&error));
-                    self.reader.report(key.span(), &join(&self.path, name), "bad_name", message, None);
+                    self.reader.report(
+                        key.span(),
+                        &join(&self.path, name),
+                        "bad_name",
+                        message,
+                        None,
+                    );
                 }
                 (Ok(_), None) => {}
             }
@@ -354,7 +419,13 @@ impl<'r> Section<'r> {
         // The place of a table is that of its name.
         let span = if value.get_ref().is_table() { name.span() } else { value.span() };
         self.reader.marks.borrow_mut().insert(path.clone(), self.reader.source.place(span.clone()));
-        Some(Value { reader: self.reader, path, span, key_span: name.span(), value: value.get_ref() })
+        Some(Value {
+            reader: self.reader,
+            path,
+            span,
+            key_span: name.span(),
+            value: value.get_ref(),
+        })
     }
 
     /// Reads the value of a key, or returns `default` if there is none or `read` reported it.
@@ -368,12 +439,21 @@ impl<'r> Section<'r> {
     }
 
     /// Reads the value of a required key, and reports it if it is missing.
-    pub fn required<T: Default>(&self, key: &str, example: &str, read: impl FnOnce(Value<'r>) -> Option<T>) -> T {
+    pub fn required<T: Default>(
+        &self,
+        key: &str,
+        example: &str,
+        read: impl FnOnce(Value<'r>) -> Option<T>,
+    ) -> T {
         match self.get(key) {
             Some(value) => read(value).unwrap_or_default(),
             None => {
                 let message = format!("`{}` has no `{key}`", self.path);
-                self.report("missing_key", message, Some(format!("add a line such as `{key} = {example}`")));
+                self.report(
+                    "missing_key",
+                    message,
+                    Some(format!("add a line such as `{key} = {example}`")),
+                );
                 T::default()
             }
         }
@@ -392,15 +472,29 @@ impl<'r> Section<'r> {
     /// Does the same as [`Section::finish`], for a section that is still borrowed.
     pub fn report_unknown(&self) {
         let known = self.known.borrow();
-        for key in self.table.keys().filter(|key| !known.contains(key.get_ref().as_ref())).take(DIAGNOSTICS_MAX) {
+        for key in self
+            .table
+            .keys()
+            .filter(|key| !known.contains(key.get_ref().as_ref()))
+            .take(DIAGNOSTICS_MAX)
+        {
             let name = clip(key.get_ref());
-            let place = if self.path.is_empty() { String::new() } else { format!(" in `{}`", self.path) };
+            let place =
+                if self.path.is_empty() { String::new() } else { format!(" in `{}`", self.path) };
             let help = match nearest(&name, known.iter().map(String::as_str)) {
                 Some(near) => format!("did you mean `{near}`?"),
-                None => format!("known here: {}", known.iter().cloned().collect::<Vec<_>>().join(", ")),
+                None => {
+                    format!("known here: {}", known.iter().cloned().collect::<Vec<_>>().join(", "))
+                }
             };
             let message = format!("unknown key `{name}`{place}");
-            self.reader.report(key.span(), &join(&self.path, key.get_ref()), "unknown_key", message, Some(help));
+            self.reader.report(
+                key.span(),
+                &join(&self.path, key.get_ref()),
+                "unknown_key",
+                message,
+                Some(help),
+            );
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The published JSON Schema of `swell.toml`, generated from the types and their documentation for editors and other tools. Knows nothing
-//! of how parts must fit together: only [`super::PipelineFile::parse`] checks that.
+//! The published JSON Schema of `swell.toml`, generated from the types and their documentation for
+//! editors and other tools. Knows nothing of how parts must fit together: only
+//! [`super::PipelineFile::parse`] checks that.
 
 use std::borrow::Cow;
 
@@ -14,11 +15,15 @@ use crate::pipeline_file::{
 
 /// The schema (JSON Schema 2020-12) of a pipeline file. Unknown keys are refused everywhere.
 pub fn json_schema() -> Value {
-    let schema = SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<PipelineFile>();
+    let schema =
+        SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<PipelineFile>();
     let mut schema = schema.to_value();
     if let Value::Object(root) = &mut schema {
         root.insert("title".to_owned(), Value::from("swell.toml"));
-        root.insert("description".to_owned(), Value::from("How a repository is built, run and rolled out by Groundswell."));
+        root.insert(
+            "description".to_owned(),
+            Value::from("How a repository is built, run and rolled out by Groundswell."),
+        );
     }
     tidy(&mut schema);
     schema
@@ -38,7 +43,8 @@ fn tidy(value: &mut Value) {
     }
 }
 
-/// Whether a default is null, which TOML does not have, or that of a section, which only repeats those of its keys.
+/// Whether a default is null, which TOML does not have, or that of a section, which only repeats
+/// those of its keys.
 fn is_no_news(value: &Value) -> bool {
     matches!(value, Value::Null | Value::Object(_))
 }

@@ -38,16 +38,19 @@ const FOLDER_BYTES_MAX: usize = 512;
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct Service {
-    /// The program, relative to the release's folder, and its arguments. `${…}` is expanded. Default with `image`: the image's entry point.
+    /// The program, relative to the release's folder, and its arguments. `${…}` is expanded.
+    /// Default with `image`: the image's entry point.
     pub command: Vec<String>,
-    /// An imported OCI image, by name or by `sha256:` digest, in whose root the service runs. Default: the target's own system.
+    /// An imported OCI image, by name or by `sha256:` digest, in whose root the service runs.
+    /// Default: the target's own system.
     #[schemars(with = "String")]
     pub image: Option<ImageName>,
     /// The image that `image` named when the release was made. No file can set it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub pinned: Option<Arc<Image>>,
-    /// Labels that a target must have to run the service. Default: every target of the environment runs it.
+    /// Labels that a target must have to run the service. Default: every target of the environment
+    /// runs it.
     pub select: BTreeMap<String, String>,
     /// Number of targets that run the service (1 to 1000). Default: all that `select` allows.
     #[schemars(with = "u32")]
@@ -55,17 +58,20 @@ pub struct Service {
     /// The ports it listens on, by name.
     #[schemars(with = "BTreeMap<String, Port>")]
     pub ports: BTreeMap<PortName, Port>,
-    /// Whether a new instance starts beside the old one or in its place. Default: "in-place" for
-    /// a service with a fixed port, else "beside". A fixed port with "beside" needs a program that shares it (SO_REUSEPORT).
+    /// Whether a new instance starts beside the old one or in its place. Default: "in-place" for a
+    /// service with a fixed port, else "beside". A fixed port with "beside" needs a program that
+    /// shares it (SO_REUSEPORT).
     pub start: Start,
     /// Environment variables. `${…}` is expanded.
     pub env: BTreeMap<String, String>,
-    /// Environment variables with secrets: the value of a secret, or with `{ file = … }` the path of a file that has it.
+    /// Environment variables with secrets: the value of a secret, or with `{ file = … }` the path
+    /// of a file that has it.
     pub secrets: BTreeMap<String, SecretUse>,
     /// The user that runs the service, if the target grants it. Default: one of the pipeline's own.
     #[schemars(with = "String")]
     pub user: Option<String>,
-    /// Folders that the service can write to, kept across releases: relative to `${data}`, or absolute if the target grants them.
+    /// Folders that the service can write to, kept across releases: relative to `${data}`, or
+    /// absolute if the target grants them.
     pub data: Vec<String>,
     /// Limits on memory, CPU, files and processes.
     pub limits: Limits,
@@ -97,50 +103,74 @@ impl Default for Service {
 }
 
 impl Service {
-    /// Port on which the service takes traffic: the one named `http`, else that of its health probe, else its only one.
+    /// Port on which the service takes traffic: the one named `http`, else that of its health
+    /// probe, else its only one.
     pub fn traffic_port(&self) -> Option<&PortName> {
         let http = self.ports.keys().find(|port| port.as_str() == "http");
-        http.or(self.health.port.as_ref()).or_else(|| self.ports.keys().next().filter(|_| self.ports.len() == 1))
+        http.or(self.health.port.as_ref())
+            .or_else(|| self.ports.keys().next().filter(|_| self.ports.len() == 1))
     }
 
     /// Whether the service has an HTTP probe or a port named `http`.
     pub fn speaks_http(&self) -> bool {
-        matches!(self.health.probe(), Probe::Http { .. }) || self.ports.keys().any(|port| port.as_str() == "http")
+        matches!(self.health.probe(), Probe::Http { .. })
+            || self.ports.keys().any(|port| port.as_str() == "http")
     }
 
-    /// Whether a gateway can split its traffic: it speaks HTTP, and two of its instances can run on one target, each on ports of its own.
+    /// Whether a gateway can split its traffic: it speaks HTTP, and two of its instances can run on
+    /// one target, each on ports of its own.
     pub fn can_be_split(&self) -> bool {
-        self.speaks_http() && self.start == Start::Beside && self.ports.values().all(|port| *port == Port::Auto)
+        self.speaks_http()
+            && self.start == Start::Beside
+            && self.ports.values().all(|port| *port == Port::Auto)
     }
 
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let image = section.opt("image", |value| value.parsed::<ImageName>(r#""python:3.13""#));
-        let select = section.opt("select", |value| value.entries::<String>(LABELS_MAX)).unwrap_or_default();
-        let ports = section.opt("ports", |value| value.entries::<PortName>(PORTS_MAX)).unwrap_or_default();
-        let ports: BTreeMap<_, _> = ports.into_iter().filter_map(|(name, value)| Some((name, Port::read(&value)?))).collect();
+        let select =
+            section.opt("select", |value| value.entries::<String>(LABELS_MAX)).unwrap_or_default();
+        let ports =
+            section.opt("ports", |value| value.entries::<PortName>(PORTS_MAX)).unwrap_or_default();
+        let ports: BTreeMap<_, _> = ports
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, Port::read(&value)?)))
+            .collect();
         let is_fixed = ports.values().any(|port| matches!(port, Port::Fixed(_)));
         let start = if is_fixed { Start::InPlace } else { Start::Beside };
         let starts = [("beside", Start::Beside), ("in-place", Start::InPlace)];
-        let secrets = section.opt("secrets", |value| value.entries::<VariableName>(SECRETS_MAX)).unwrap_or_default();
+        let secrets = section
+            .opt("secrets", |value| value.entries::<VariableName>(SECRETS_MAX))
+            .unwrap_or_default();
         let drain = if ports.is_empty() { Millis(0) } else { Stop::default().drain };
         let mut service = Self {
             command: section.or("command", Vec::new(), |value| read_command(&value)),
             start: section.or("start", start, |value| value.word(&starts)),
             env: read_env(&section),
-            secrets: secrets.into_iter().filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?))).collect(),
+            secrets: secrets
+                .into_iter()
+                .filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?)))
+                .collect(),
             user: section.opt("user", read_user),
             data: section.or("data", Vec::new(), read_folders),
             limits: section.or("limits", Limits::default(), Limits::read),
             health: section.or("health", Health::default(), Health::read),
-            stop: section.or("stop", Stop { drain, ..Stop::default() }, |value| Stop::read(value, drain)),
+            stop: section
+                .or("stop", Stop { drain, ..Stop::default() }, |value| Stop::read(value, drain)),
             image: image.filter(|name| name.as_str() != "host"),
             pinned: None,
-            select: select.into_iter().filter_map(|(name, value)| Some((name, value.any_text()?))).collect(),
-            instances: section.opt("instances", |value| value.integer(1, INSTANCES_MAX)).map(|count| count as u32),
+            select: select
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value.any_text()?)))
+                .collect(),
+            instances: section
+                .opt("instances", |value| value.integer(1, INSTANCES_MAX))
+                .map(|count| count as u32),
             ports,
         };
-        if let (Some(_), None, Some(port)) = (&service.health.http, &service.health.port, service.ports.keys().next()) {
+        if let (Some(_), None, Some(port)) =
+            (&service.health.http, &service.health.port, service.ports.keys().next())
+        {
             service.health.port = (service.ports.len() == 1).then(|| port.clone());
         }
         section.finish();
@@ -152,7 +182,8 @@ impl Service {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "PortAsWritten", into = "PortAsWritten")]
 pub enum Port {
-    /// One of two ports that each target leases to the service, so that a new instance can start beside the old one.
+    /// One of two ports that each target leases to the service, so that a new instance can start
+    /// beside the old one.
     Auto,
     /// The port of this number, 1 to 65535.
     Fixed(u16),
@@ -284,8 +315,10 @@ impl Limits {
     fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
         let limits = Self {
-            memory: section.opt("memory", |value| value.size(ByteSize(4 << 20), ByteSize(16 << 40))),
-            cpu: section.opt("cpu", |value| value.decimal(Thousandths(10), Thousandths::whole(1024))),
+            memory: section
+                .opt("memory", |value| value.size(ByteSize(4 << 20), ByteSize(16 << 40))),
+            cpu: section
+                .opt("cpu", |value| value.decimal(Thousandths(10), Thousandths::whole(1024))),
             nofile: section.opt("nofile", |value| value.integer(16, 1 << 20)),
             pids: section.opt("pids", |value| value.integer(1, 1 << 20)),
         };
@@ -294,7 +327,8 @@ impl Limits {
     }
 }
 
-/// Settings for stopping an instance: it gets no new traffic for `drain`, then the signal, and SIGKILL after `timeout`.
+/// Settings for stopping an instance: it gets no new traffic for `drain`, then the signal, and
+/// SIGKILL after `timeout`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
@@ -304,7 +338,8 @@ pub struct Stop {
     /// Time between that signal and SIGKILL, such as "30s" (100ms to 1h).
     #[schemars(with = "schema::DurationText")]
     pub timeout: Millis,
-    /// Time for which it keeps running after gateways stopped routing to it (0s to 1h). Default: 10s, or 0s for a service without ports.
+    /// Time for which it keeps running after gateways stopped routing to it (0s to 1h). Default:
+    /// 10s, or 0s for a service without ports.
     #[schemars(with = "schema::DurationText")]
     pub drain: Millis,
 }
@@ -322,7 +357,8 @@ impl Stop {
         let hour = Millis::from_secs(3600);
         let stop = Self {
             signal: section.or("signal", default.signal, |value| value.word(&Signal::WORDS)),
-            timeout: section.or("timeout", default.timeout, |value| value.duration(Millis(100), hour)),
+            timeout: section
+                .or("timeout", default.timeout, |value| value.duration(Millis(100), hour)),
             drain: section.or("drain", drain, |value| value.duration(Millis(0), hour)),
         };
         section.finish();
@@ -394,7 +430,10 @@ fn read_folders(value: Value<'_>) -> Option<Vec<String>> {
     let mut folders = Vec::new();
     for item in value.items(r#"a list of folders such as ["state"]"#, DATA_MAX)? {
         let folder = item.text(r#""state""#)?;
-        if folder == "/" || folder.len() > FOLDER_BYTES_MAX || folder.split('/').any(|part| part == "..") {
+        if folder == "/"
+            || folder.len() > FOLDER_BYTES_MAX
+            || folder.split('/').any(|part| part == "..")
+        {
             item.report(
                 "bad_value",
                 format!("`{folder}` cannot be a data folder"),

@@ -1,4 +1,5 @@
-//! Changes the run-time settings of a pipeline file: the parts on which its artifact does not depend.
+//! Changes the run-time settings of a pipeline file: the parts on which its artifact does not
+//! depend.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +17,16 @@ use crate::{
 impl PipelineFile {
     /// Whether both files make the same artifact of a commit.
     pub(crate) fn builds_like(&self, other: &Self) -> bool {
-        (&self.build, &self.cache, &self.test, &self.package) == (&other.build, &other.cache, &other.test, &other.package)
+        (&self.build, &self.cache, &self.test, &self.package)
+            == (&other.build, &other.cache, &other.test, &other.package)
     }
 
-    /// Returns the file with these variables in `[environment.NAME]`. Services get the values as they are. None as a value removes a variable from there.
+    /// Returns the file with these variables in `[environment.NAME]`. Services get the values as
+    /// they are. None as a value removes a variable from there.
     ///
     /// # Errors
-    /// The first problem for which such a file would be refused, or that a variable to remove is not there.
+    /// The first problem for which such a file would be refused, or that a variable to remove is
+    /// not there.
     pub fn with_variables(
         mut self,
         environment: &EnvironmentName,
@@ -39,14 +43,18 @@ impl PipelineFile {
                 }
                 Some(value) => drop(env.insert(name, escape(&value))),
                 None if env.remove(&name).is_some() => {}
-                None => return Err(problem("undefined", format!("`{path}` does not set `{name}`"))),
+                None => {
+                    return Err(problem("undefined", format!("`{path}` does not set `{name}`")));
+                }
             }
         }
         let count = env.len();
         let all = self.environment.values().flat_map(|settings| &settings.env);
         let bytes: usize = all.map(|(name, value)| name.len() + value.len()).sum();
         if count > ENV_MAX || bytes > FILE_BYTES_MAX || self.environment.len() > ENVIRONMENTS_MAX {
-            let limits = format!("{ENVIRONMENTS_MAX} environments with {ENV_MAX} variables each, and {FILE_BYTES_MAX} bytes");
+            let limits = format!(
+                "{ENVIRONMENTS_MAX} environments with {ENV_MAX} variables each, and {FILE_BYTES_MAX} bytes"
+            );
             return Err(problem("too_large", format!("a release has at most {limits}")));
         }
         let mut found = Vec::new();

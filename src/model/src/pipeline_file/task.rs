@@ -1,4 +1,5 @@
-//! `[task.NAME]` and `[environment.NAME]`: commands that run once, and differences of an environment. Knows nothing of when tasks run.
+//! `[task.NAME]` and `[environment.NAME]`: commands that run once, and differences of an
+//! environment. Knows nothing of when tasks run.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +20,16 @@ use crate::{ids::ServiceName, units::Millis};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Task {
-    /// The program, relative to the release's folder, and its arguments. `${…}` is expanded, except for ports.
+    /// The program, relative to the release's folder, and its arguments. `${…}` is expanded, except
+    /// for ports.
     pub command: Vec<String>,
-    /// The service whose image, variables, secrets, data folders and limits it gets. Default: the first that speaks HTTP, else the first.
+    /// The service whose image, variables, secrets, data folders and limits it gets. Default: the
+    /// first that speaks HTTP, else the first.
     #[serde(default)]
     #[schemars(with = "String")]
     pub service: Option<ServiceName>,
-    /// Runs it at these times, once in each environment: the fields of a crontab's line, such as "0 3 * * *".
+    /// Runs it at these times, once in each environment: the fields of a crontab's line, such as "0
+    /// 3 * * *".
     #[serde(default)]
     #[schemars(with = "String")]
     pub cron: Option<String>,
@@ -43,7 +47,8 @@ pub struct Task {
     /// Environment variables. `${…}` is expanded, except for ports.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// Environment variables with secrets: the value of a secret, or with `{ file = … }` the path of a file that has it.
+    /// Environment variables with secrets: the value of a secret, or with `{ file = … }` the path
+    /// of a file that has it.
     #[serde(default)]
     pub secrets: BTreeMap<String, SecretUse>,
 }
@@ -56,7 +61,16 @@ impl Task {
     /// A task with `command` and the defaults.
     pub fn of(command: Vec<String>) -> Self {
         let (env, secrets) = Default::default();
-        Self { command, service: None, cron: None, time_zone: None, idempotent: false, timeout: default_timeout(), env, secrets }
+        Self {
+            command,
+            service: None,
+            cron: None,
+            time_zone: None,
+            idempotent: false,
+            timeout: default_timeout(),
+            env,
+            secrets,
+        }
     }
 
     /// The same for a command whose words are not expanded.
@@ -66,17 +80,25 @@ impl Task {
 
     pub(super) fn read(value: Value<'_>) -> Option<Self> {
         let section = value.section()?;
-        let secrets = section.opt("secrets", |value| value.entries::<VariableName>(SECRETS_MAX)).unwrap_or_default();
+        let secrets = section
+            .opt("secrets", |value| value.entries::<VariableName>(SECRETS_MAX))
+            .unwrap_or_default();
         let day = Millis::from_secs(24 * 3600);
         let task = Self {
-            command: section.required("command", r#"["bin/migrate", "up"]"#, |value| read_command(&value)),
+            command: section
+                .required("command", r#"["bin/migrate", "up"]"#, |value| read_command(&value)),
             service: section.opt("service", |value| value.parsed(r#""web""#)),
             cron: section.opt("cron", read_cron),
             time_zone: section.opt("time_zone", |value| value.text(r#""Europe/Berlin""#)),
             idempotent: section.or("idempotent", false, |value| value.boolean()),
-            timeout: section.or("timeout", default_timeout(), |value| value.duration(Millis::from_secs(1), day)),
+            timeout: section.or("timeout", default_timeout(), |value| {
+                value.duration(Millis::from_secs(1), day)
+            }),
             env: read_env(&section),
-            secrets: secrets.into_iter().filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?))).collect(),
+            secrets: secrets
+                .into_iter()
+                .filter_map(|(name, value)| Some((name.0, SecretUse::read(&value)?)))
+                .collect(),
         };
         section.finish();
         Some(task)
@@ -87,7 +109,8 @@ fn read_cron(value: Value<'_>) -> Option<String> {
     let cron = value.text(r#""0 3 * * *""#)?;
     let is_text = cron.len() <= 200 && cron.bytes().all(|byte| matches!(byte, b' '..=b'~'));
     if !is_text || CronParser::builder().year(Year::Disallowed).build().parse(&cron).is_err() {
-        let help = Some("write minute, hour, day, month and weekday, such as \"0 3 * * *\"".to_owned());
+        let help =
+            Some("write minute, hour, day, month and weekday, such as \"0 3 * * *\"".to_owned());
         value.report("bad_value", format!("`{}` is not a cron expression", value.path), help);
         return None;
     }
@@ -99,7 +122,8 @@ fn read_cron(value: Value<'_>) -> Option<String> {
 #[serde(default)]
 #[schemars(deny_unknown_fields)]
 pub struct EnvironmentSettings {
-    /// Environment variables of every service there, which override the service's own. `${…}` is expanded.
+    /// Environment variables of every service there, which override the service's own. `${…}` is
+    /// expanded.
     pub env: BTreeMap<String, String>,
 }
 

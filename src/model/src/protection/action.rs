@@ -8,24 +8,34 @@ use crate::ids::{EnvironmentName, PipelineName, RolloutId};
 /// Actions on the protection of environments.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ProtectionAction {
-    /// Replaces the demands of an environment: `environment.edited` for each. Proposed by administrators. Rollouts that have not begun
-    /// must meet the new ones.
+    /// Replaces the demands of an environment: `environment.edited` for each. Proposed by
+    /// administrators. Rollouts that have not begun must meet the new ones.
     Protect { environment: EnvironmentName, protection: Protection },
-    /// Adds a freeze window, or replaces the one with its name: `environment.window-added`. Proposed by administrators.
+    /// Adds a freeze window, or replaces the one with its name: `environment.window-added`.
+    /// Proposed by administrators.
     AddWindow { environment: EnvironmentName, window: FreezeWindow },
     /// Removes a freeze window: `environment.window-removed`. Proposed by administrators.
     RemoveWindow { environment: EnvironmentName, name: String },
-    /// Announces the beginning of a window's `period`, or at its end moves the window to `next`, or removes it:
-    /// `environment.window-opened`, `environment.window-closed`. Proposed by the leader. Changes nothing where neither is due.
-    AdvanceWindow { environment: EnvironmentName, name: String, period: Period, next: Option<Period> },
-    /// Stops automatic deploys of a pipeline in an environment: `environment.deploys-suspended`. Proposed by people.
+    /// Announces the beginning of a window's `period`, or at its end moves the window to `next`, or
+    /// removes it: `environment.window-opened`, `environment.window-closed`. Proposed by the
+    /// leader. Changes nothing where neither is due.
+    AdvanceWindow {
+        environment: EnvironmentName,
+        name: String,
+        period: Period,
+        next: Option<Period>,
+    },
+    /// Stops automatic deploys of a pipeline in an environment: `environment.deploys-suspended`.
+    /// Proposed by people.
     Hold { environment: EnvironmentName, pipeline: PipelineName, why: Option<String> },
     /// Allows them again: `environment.deploys-resumed`. Proposed by people.
     LiftHold { environment: EnvironmentName, pipeline: PipelineName },
     /// Adds an approval to a rollout that waits for one: `rollout.approved`. Proposed by people.
     Approve { rollout: RolloutId, why: Option<String> },
-    /// Lets a rollout begin during a freeze: `rollout.freeze-overridden`. Proposed by administrators.
+    /// Lets a rollout begin during a freeze: `rollout.freeze-overridden`. Proposed by
+    /// administrators.
     OverrideFreeze { rollout: RolloutId, why: String },
-    /// Records that the release has been healthy elsewhere for long enough: `rollout.promotion-met`. Proposed by the rollout's actor.
+    /// Records that the release has been healthy elsewhere for long enough:
+    /// `rollout.promotion-met`. Proposed by the rollout's actor.
     RecordPromotion { rollout: RolloutId },
 }

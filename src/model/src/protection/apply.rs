@@ -30,26 +30,39 @@ use crate::{
 const LISTED_MAX: usize = 64;
 const APPROVALS_MAX: u32 = 10;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ProtectionAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &ProtectionAction,
+) -> Result<Subject, RuleError> {
     match action {
-        ProtectionAction::Protect { environment, protection } => protect(context, environment, protection),
-        ProtectionAction::AddWindow { environment, window } => add_window(context, environment, window),
+        ProtectionAction::Protect { environment, protection } => {
+            protect(context, environment, protection)
+        }
+        ProtectionAction::AddWindow { environment, window } => {
+            add_window(context, environment, window)
+        }
         ProtectionAction::RemoveWindow { environment, name } => {
             let mut environment = context.environment(environment)?;
             let windows = &mut environment.policy.freeze_windows;
             let place = windows.iter().position(|window| window.name == *name);
-            let window =
-                windows.remove(place.ok_or_else(|| invalid("name", "the environment has no freeze window of that name"))?);
+            let window = windows.remove(place.ok_or_else(|| {
+                invalid("name", "the environment has no freeze window of that name")
+            })?);
             save(context, environment, EventKind::EnvironmentWindowRemoved, &window)
         }
         ProtectionAction::AdvanceWindow { environment, name, period, next } => {
             advance_window(context, environment, name, (*period, *next))
         }
-        ProtectionAction::Hold { environment, pipeline, why } => hold::request(context, environment, pipeline, why.as_ref()),
+        ProtectionAction::Hold { environment, pipeline, why } => {
+            hold::request(context, environment, pipeline, why.as_ref())
+        }
         ProtectionAction::LiftHold { environment, pipeline } => {
             let mut deployment = context.deployment(environment, pipeline)?;
             if !hold::lift(context, &mut deployment) {
-                return Err(invalid("hold", format!("automatic deploys of {pipeline} to {environment} are not on hold")));
+                return Err(invalid(
+                    "hold",
+                    format!("automatic deploys of {pipeline} to {environment} are not on hold"),
+                ));
             }
             context.put_deployment(&mut deployment)?;
             Ok(Subject::Environment(environment.clone()))
@@ -64,7 +77,11 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Protection
         ProtectionAction::OverrideFreeze { rollout, why } => {
             let (mut rollout, environment) = waiting(context, *rollout, "the end of a freeze")?;
             if freeze(&environment, context.at).is_none() {
-                return Err(ProtectionRejection::NotAwaited(rollout.id, "the end of a freeze".to_owned()).into());
+                return Err(ProtectionRejection::NotAwaited(
+                    rollout.id,
+                    "the end of a freeze".to_owned(),
+                )
+                .into());
             }
             if why.trim().is_empty() {
                 return Err(invalid("why", "an override needs a reason that is not blank"));
@@ -75,12 +92,22 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Protection
         }
         ProtectionAction::RecordPromotion { rollout } => {
             let (mut rollout, environment) = waiting(context, *rollout, "its promotion")?;
-            let left = promotion_left(context.tables, &environment, &context.release(&rollout.release)?, context.at)?;
-            if left == Some(Millis(0)) && rollout.clearance.promotion != environment.policy.protection.promotion {
+            let left = promotion_left(
+                context.tables,
+                &environment,
+                &context.release(&rollout.release)?,
+                context.at,
+            )?;
+            if left == Some(Millis(0))
+                && rollout.clearance.promotion != environment.policy.protection.promotion
+            {
                 rollout.clearance.promotion.clone_from(&environment.policy.protection.promotion);
                 named_event(context, &rollout, EventKind::RolloutPromotionMet);
-                if let Some(BlockReason::Approval { missing, .. }) = unmet_demand(&environment, &rollout) {
-                    named_event(context, &rollout, EventKind::RolloutApprovalRequested).data(DataKey::Count, missing);
+                if let Some(BlockReason::Approval { missing, .. }) =
+                    unmet_demand(&environment, &rollout)
+                {
+                    named_event(context, &rollout, EventKind::RolloutApprovalRequested)
+                        .data(DataKey::Count, missing);
                 }
             }
             save_head(context, rollout)
@@ -88,23 +115,39 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Protection
     }
 }
 
-/// Refuses a developer's change of where a pipeline's commits come from, if a protected environment relies on its branches.
-pub(crate) fn check_source_change<T: Tables>(context: &Context<'_, T>, pipeline: &PipelineName) -> Result<(), RuleError> {
+/// Refuses a developer's change of where a pipeline's commits come from, if a protected environment
+/// relies on its branches.
+pub(crate) fn check_source_change<T: Tables>(
+    context: &Context<'_, T>,
+    pipeline: &PipelineName,
+) -> Result<(), RuleError> {
     for deployment in deployments_of(context.tables, pipeline)? {
         let environment = context.environment(&deployment.environment)?;
         if environment.policy.protection.is_set() && !context.principal.role.allows(Role::Admin) {
-            return Err(ProtectionRejection::Source { pipeline: pipeline.clone(), environment: environment.name }.into());
+            return Err(ProtectionRejection::Source {
+                pipeline: pipeline.clone(),
+                environment: environment.name,
+            }
+            .into());
         }
     }
     Ok(())
 }
 
 fn statement<T: Tables>(context: &Context<'_, T>, why: Option<&String>) -> Statement {
-    Statement { by: context.principal.clone(), why: why.map(|why| cut(why, TEXT_BYTES_MAX)), at: context.at }
+    Statement {
+        by: context.principal.clone(),
+        why: why.map(|why| cut(why, TEXT_BYTES_MAX)),
+        at: context.at,
+    }
 }
 
 /// Reads a rollout that has not begun, and its environment.
-fn waiting<T: Tables>(context: &Context<'_, T>, id: RolloutId, what: &str) -> Result<(RolloutHead, Environment), RuleError> {
+fn waiting<T: Tables>(
+    context: &Context<'_, T>,
+    id: RolloutId,
+    what: &str,
+) -> Result<(RolloutHead, Environment), RuleError> {
     if context.rollout_head(id)?.state != RolloutState::Blocked {
         return Err(ProtectionRejection::NotAwaited(id, what.to_owned()).into());
     }
@@ -118,19 +161,32 @@ fn protect<T: Tables>(
     name: &EnvironmentName,
     protection: &Protection,
 ) -> Result<Subject, RuleError> {
-    let (mut environment, subject) = (context.environment(name)?, Subject::Environment(name.clone()));
+    let (mut environment, subject) =
+        (context.environment(name)?, Subject::Environment(name.clone()));
     context.check_revision(&subject, environment.revision)?;
     let Protection { branches, promotion, approvals, approvers, operators } = protection;
-    let is_branch = |name: &String| (1..=200).contains(&name.len()) && !name.chars().any(|c| c.is_control() || c == ' ');
+    let is_branch = |name: &String| {
+        (1..=200).contains(&name.len()) && !name.chars().any(|c| c.is_control() || c == ' ')
+    };
     if branches.len() > LISTED_MAX || !branches.iter().all(is_branch) {
-        return Err(invalid("branches", format!("name up to {LISTED_MAX} branches, such as `main` or `release/*`")));
+        return Err(invalid(
+            "branches",
+            format!("name up to {LISTED_MAX} branches, such as `main` or `release/*`"),
+        ));
     }
     for (what, people) in [("approvers", approvers), ("operators", operators)] {
         if people.len() > LISTED_MAX || !people.iter().all(|name| is_user(name)) {
-            return Err(invalid(what, format!("name up to {LISTED_MAX} people, as their tokens do")));
+            return Err(invalid(
+                what,
+                format!("name up to {LISTED_MAX} people, as their tokens do"),
+            ));
         }
     }
-    let most = if approvers.is_empty() { APPROVALS_MAX } else { APPROVALS_MAX.min(approvers.len() as u32) };
+    let most = if approvers.is_empty() {
+        APPROVALS_MAX
+    } else {
+        APPROVALS_MAX.min(approvers.len() as u32)
+    };
     if *approvals > most {
         return Err(invalid("approvals", format!("at most {most} people could approve")));
     }
@@ -139,7 +195,12 @@ fn protect<T: Tables>(
     {
         return Err(invalid("from", "an environment cannot promote from itself"));
     }
-    if context.edited(&subject, EventKind::EnvironmentEdited, settings(&environment.policy.protection), settings(protection)) {
+    if context.edited(
+        &subject,
+        EventKind::EnvironmentEdited,
+        settings(&environment.policy.protection),
+        settings(protection),
+    ) {
         (environment.policy.protection, environment.revision) = (protection.clone(), context.index);
         context.tables.put(&environment)?;
     }
@@ -147,8 +208,12 @@ fn protect<T: Tables>(
 }
 
 /// The demands as events show them.
-fn settings(Protection { branches, promotion, approvals, approvers, operators }: &Protection) -> [(&'static str, String); 5] {
-    let promotion = promotion.as_ref().map(|promotion| format!("{} for {}", promotion.from, promotion.healthy_for));
+fn settings(
+    Protection { branches, promotion, approvals, approvers, operators }: &Protection,
+) -> [(&'static str, String); 5] {
+    let promotion = promotion
+        .as_ref()
+        .map(|promotion| format!("{} for {}", promotion.from, promotion.healthy_for));
     [
         ("branches", joined(branches)),
         ("promotion", promotion.unwrap_or_default()),
@@ -170,7 +235,10 @@ fn add_window<T: Tables>(
         return Err(invalid("name", "write up to 63 of `a-z 0-9 - _ .`, such as `weekend`"));
     }
     if windows.len() >= LISTED_MAX {
-        return Err(invalid("window", format!("an environment can have up to {LISTED_MAX} freeze windows")));
+        return Err(invalid(
+            "window",
+            format!("an environment can have up to {LISTED_MAX} freeze windows"),
+        ));
     }
     windows.push(window.clone());
     save(context, environment, EventKind::EnvironmentWindowAdded, window)
@@ -188,7 +256,11 @@ fn advance_window<T: Tables>(
     let (kind, window) = match place {
         Some(place) if now >= period.until => {
             let window = windows.remove(place);
-            windows.extend(next.map(|period| FreezeWindow { period, is_open: false, ..window.clone() }));
+            windows.extend(next.map(|period| FreezeWindow {
+                period,
+                is_open: false,
+                ..window.clone()
+            }));
             (EventKind::EnvironmentWindowClosed, window)
         }
         Some(place) if now >= period.from && !windows[place].is_open => {
@@ -208,7 +280,10 @@ fn save<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(environment.name.clone());
     let terms = format!("from {} until {} in {}", window.from, window.until, window.time_zone);
-    context.event(subject.clone(), kind).data(DataKey::Window, &window.name).data(DataKey::Terms, terms);
+    context
+        .event(subject.clone(), kind)
+        .data(DataKey::Window, &window.name)
+        .data(DataKey::Terms, terms);
     context.tables.put(&Environment { revision: context.index, ..environment })?;
     Ok(subject)
 }

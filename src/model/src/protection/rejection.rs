@@ -1,4 +1,5 @@
-//! Reasons for which a protected environment refuses a release or a person. Each says what is needed.
+//! Reasons for which a protected environment refuses a release or a person. Each says what is
+//! needed.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,13 +11,19 @@ use crate::ids::{EnvironmentName, PipelineName, ReleaseId, RolloutId};
 pub enum ProtectionRejection {
     #[error("{environment} takes only releases that were built here from {}, and {release} is not one", branches.join(" or "))]
     Branch { environment: EnvironmentName, release: ReleaseId, branches: Vec<String> },
-    #[error("{environment} takes only releases that are healthy in {from}, and {release} is not the stable release there")]
+    #[error(
+        "{environment} takes only releases that are healthy in {from}, and {release} is not the stable release there"
+    )]
     NotPromoted { environment: EnvironmentName, release: ReleaseId, from: EnvironmentName },
     #[error("{release} was rolled back in {other}, and is quarantined there")]
     QuarantinedElsewhere { release: ReleaseId, other: EnvironmentName },
-    #[error("{environment} is protected, so only administrators and its operators may {what} there")]
+    #[error(
+        "{environment} is protected, so only administrators and its operators may {what} there"
+    )]
     NotOperator { environment: EnvironmentName, what: String },
-    #[error("{pipeline} is deployed to the protected environment {environment}, so only an administrator may change its source")]
+    #[error(
+        "{pipeline} is deployed to the protected environment {environment}, so only an administrator may change its source"
+    )]
     Source { pipeline: PipelineName, environment: EnvironmentName },
     #[error("{name} is not an approver of {environment}")]
     NotApprover { name: String, environment: EnvironmentName, approvers: Vec<String> },
@@ -50,31 +57,50 @@ impl ProtectionRejection {
 
     /// Whether another person could do the same.
     pub fn is_about_person(&self) -> bool {
-        matches!(self, Self::NotOperator { .. } | Self::Source { .. } | Self::NotApprover { .. } | Self::OwnRelease { .. })
+        matches!(
+            self,
+            Self::NotOperator { .. }
+                | Self::Source { .. }
+                | Self::NotApprover { .. }
+                | Self::OwnRelease { .. }
+        )
     }
 
     /// The way out of it.
     pub fn hint(&self) -> String {
         match self {
             Self::Branch { branches, .. } => {
-                format!("commit the change, push it to {}, and deploy that build", branches.join(" or "))
+                format!(
+                    "commit the change, push it to {}, and deploy that build",
+                    branches.join(" or ")
+                )
             }
             Self::NotPromoted { environment, release, from } => format!(
                 "deploy the change to {from}, and then run `swell deploy {} -e {environment} --from {from}`",
                 release.pipeline
             ),
-            Self::QuarantinedElsewhere { .. } => "deploy another release, or add `--force --why TEXT` to `swell deploy`".into(),
+            Self::QuarantinedElsewhere { .. } => {
+                "deploy another release, or add `--force --why TEXT` to `swell deploy`".into()
+            }
             Self::NotOperator { environment, .. } => {
-                format!("ask an administrator, or an operator that `swell env show {environment}` lists")
+                format!(
+                    "ask an administrator, or an operator that `swell env show {environment}` lists"
+                )
             }
             Self::Source { .. } => "ask an administrator".into(),
-            Self::NotApprover { approvers, .. } => format!("ask one of these people: {}", approvers.join(", ")),
-            Self::OwnRelease { rollout, .. } | Self::ApprovedAlready { rollout, .. } | Self::NotApproved(rollout) => {
+            Self::NotApprover { approvers, .. } => {
+                format!("ask one of these people: {}", approvers.join(", "))
+            }
+            Self::OwnRelease { rollout, .. }
+            | Self::ApprovedAlready { rollout, .. }
+            | Self::NotApproved(rollout) => {
                 format!("ask another person to run `swell approve {rollout}`")
             }
             Self::NotAwaited(rollout, _) => format!("`swell why {rollout}` says what it waits for"),
             Self::OnHold { environment, pipeline, .. } => {
-                format!("deploy by hand, or resume them with `swell hold lift {pipeline} -e {environment}`")
+                format!(
+                    "deploy by hand, or resume them with `swell hold lift {pipeline} -e {environment}`"
+                )
             }
         }
     }

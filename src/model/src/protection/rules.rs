@@ -1,4 +1,5 @@
-//! Decides whether a release may enter an environment, and what its rollout still waits for. Changes nothing.
+//! Decides whether a release may enter an environment, and what its rollout still waits for.
+//! Changes nothing.
 
 use super::{
     rejection::ProtectionRejection,
@@ -11,7 +12,9 @@ use crate::{
     principal::{Principal, Role},
     rejection::{Rejection, RuleError},
     release::{Release, release_key},
-    rollout::{BlockReason, Deployment, Purpose, RolloutHead, RolloutState, deployment_key, deployments_of},
+    rollout::{
+        BlockReason, Deployment, Purpose, RolloutHead, RolloutState, deployment_key, deployments_of,
+    },
     secret::{ReleaseSecrets, matches_branch},
     tables::{ReadTables, TablesError},
     units::{Millis, Timestamp},
@@ -21,15 +24,24 @@ use crate::{
 ///
 /// # Errors
 /// Unless `by` is an administrator or an operator, or the environment is not protected.
-pub fn check_operator(environment: &Environment, by: &Principal, what: &str) -> Result<(), Rejection> {
+pub fn check_operator(
+    environment: &Environment,
+    by: &Principal,
+    what: &str,
+) -> Result<(), Rejection> {
     let protection = &environment.policy.protection;
     if !protection.is_set() || protection.is_operator(by) {
         return Ok(());
     }
-    Err(ProtectionRejection::NotOperator { environment: environment.name.clone(), what: what.to_owned() }.into())
+    Err(ProtectionRejection::NotOperator {
+        environment: environment.name.clone(),
+        what: what.to_owned(),
+    }
+    .into())
 }
 
-/// Refuses a release that no waiting and no approval would let into `environment`. Returns what a new rollout has met already.
+/// Refuses a release that no waiting and no approval would let into `environment`. Returns what a
+/// new rollout has met already.
 ///
 /// # Errors
 /// The demand that the release does not meet.
@@ -52,28 +64,48 @@ pub fn check_entry<T: ReadTables>(
         .find(|other| other.environment != *name && other.is_quarantined(id))
         .filter(|_| !ran_here && !is_forced)
     {
-        return Err(ProtectionRejection::QuarantinedElsewhere { release: id.clone(), other: other.environment.clone() }.into());
+        return Err(ProtectionRejection::QuarantinedElsewhere {
+            release: id.clone(),
+            other: other.environment.clone(),
+        }
+        .into());
     }
     let wants_approval = release.file.deploy.get(name).is_some_and(|deploy| deploy.approval);
-    let mut clearance = Clearance { is_forced, wants_approval, authors: release.authors.clone(), ..Clearance::default() };
-    let stable =
-        here.and_then(|here| here.stable.as_ref()).map(|id| tables.get::<Release>(&release_key(id))).transpose()?.flatten();
+    let mut clearance = Clearance {
+        is_forced,
+        wants_approval,
+        authors: release.authors.clone(),
+        ..Clearance::default()
+    };
+    let stable = here
+        .and_then(|here| here.stable.as_ref())
+        .map(|id| tables.get::<Release>(&release_key(id)))
+        .transpose()?
+        .flatten();
     let same_build = stable.filter(|stable| stable.build == release.build);
     clearance.is_unchanged = same_build.as_ref().is_some_and(|stable| stable.file == release.file);
     if !protection.branches.is_empty() && !clearance.is_unchanged {
         let git_ref = ReleaseSecrets::load(tables, id)?.git_ref;
         if !git_ref.is_some_and(|git_ref| matches_branch(&protection.branches, &git_ref)) {
             let branches = protection.branches.iter().cloned().collect();
-            return Err(ProtectionRejection::Branch { environment: name.clone(), release: id.clone(), branches }.into());
+            return Err(ProtectionRejection::Branch {
+                environment: name.clone(),
+                release: id.clone(),
+                branches,
+            }
+            .into());
         }
     }
     // An administrator changes the settings of one environment, which no other one could try.
-    let is_exempt = ran_here || clearance.is_unchanged || same_build.is_some() && release.by.role == Role::Admin;
+    let is_exempt = ran_here
+        || clearance.is_unchanged
+        || same_build.is_some() && release.by.role == Role::Admin;
     clearance.promotion = protection.promotion.clone().filter(|_| is_exempt);
     Ok(clearance)
 }
 
-/// The checks of [`check_entry`], and those that only a new rollout needs. `by` asks for it, if that is known.
+/// The checks of [`check_entry`], and those that only a new rollout needs. `by` asks for it, if
+/// that is known.
 ///
 /// # Errors
 /// The demand that the release does not meet.
@@ -85,47 +117,69 @@ pub fn check_request<T: ReadTables>(
     by: Option<&Principal>,
     now: Timestamp,
 ) -> Result<Clearance, RuleError> {
-    let (mut clearance, protection) = (check_entry(tables, environment, release, request)?, &environment.policy.protection);
+    let (mut clearance, protection) =
+        (check_entry(tables, environment, release, request)?, &environment.policy.protection);
     if request.0 == Purpose::Rollback || !protection.is_set() {
         return Ok(clearance);
     }
-    // Any developer can create a pipeline, and then decides what its branches hold. So somebody else must let it in.
-    let here: Option<Deployment> = tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
-    if let Some(by) = by.filter(|_| protection.approvals == 0 && here.is_none_or(|here| here.stable.is_none())) {
+    // Any developer can create a pipeline, and then decides what its branches hold. So somebody
+    // else must let it in.
+    let here: Option<Deployment> =
+        tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
+    if let Some(by) =
+        by.filter(|_| protection.approvals == 0 && here.is_none_or(|here| here.stable.is_none()))
+    {
         check_operator(environment, by, "deploy a pipeline for the first time")?;
     }
-    if clearance.promotion.is_none() && promotion_left(tables, environment, release, now)? == Some(Millis(0)) {
+    if clearance.promotion.is_none()
+        && promotion_left(tables, environment, release, now)? == Some(Millis(0))
+    {
         clearance.promotion.clone_from(&protection.promotion);
     }
     Ok(clearance)
 }
 
-/// The time for which `release` must still be healthy where `environment` promotes from. None while it is not healthy there.
+/// The time for which `release` must still be healthy where `environment` promotes from. None while
+/// it is not healthy there.
 ///
 /// # Errors
-/// When it is not the stable release there. Nothing says whether one that was replaced had been healthy.
+/// When it is not the stable release there. Nothing says whether one that was replaced had been
+/// healthy.
 pub fn promotion_left<T: ReadTables>(
     tables: &T,
     environment: &Environment,
     release: &Release,
     now: Timestamp,
 ) -> Result<Option<Millis>, RuleError> {
-    let Some(Promotion { from, healthy_for }) = &environment.policy.protection.promotion else { return Ok(Some(Millis(0))) };
+    let Some(Promotion { from, healthy_for }) = &environment.policy.protection.promotion else {
+        return Ok(Some(Millis(0)));
+    };
     let id = &release.id;
-    let refusal =
-        || ProtectionRejection::NotPromoted { environment: environment.name.clone(), release: id.clone(), from: from.clone() };
+    let refusal = || ProtectionRejection::NotPromoted {
+        environment: environment.name.clone(),
+        release: id.clone(),
+        from: from.clone(),
+    };
     let there: Option<Deployment> = tables.get(&deployment_key(from, &id.pipeline))?;
-    let there = there.filter(|there| there.stable.as_ref() == Some(id) && !there.is_quarantined(id)).ok_or_else(refusal)?;
+    let there = there
+        .filter(|there| there.stable.as_ref() == Some(id) && !there.is_quarantined(id))
+        .ok_or_else(refusal)?;
     let deploys = there.history.iter().filter(|past| past.end == RolloutState::Deployed);
     let since = deploys.take_while(|past| past.release == *id).last().ok_or_else(refusal)?.at;
     // The time starts again when instances had to be replaced because they hung.
-    let since = there.restart.as_ref().filter(|restart| restart.healing_round > 0).map_or(since, |restart| restart.at.max(since));
-    let is_healthy =
-        there.failing.is_none() && DeploymentHealth::of(tables, &there, &connected(tables)?)?.state() == HealthState::Healthy;
+    let since = there
+        .restart
+        .as_ref()
+        .filter(|restart| restart.healing_round > 0)
+        .map_or(since, |restart| restart.at.max(since));
+    let is_healthy = there.failing.is_none()
+        && DeploymentHealth::of(tables, &there, &connected(tables)?)?.state()
+            == HealthState::Healthy;
     Ok(is_healthy.then(|| Millis(healthy_for.0.saturating_sub(now.since(since).0))))
 }
 
-/// The number of people who must approve a deploy. Where the pusher is not known, two do, so that at least one of them is not the pusher.
+/// The number of people who must approve a deploy. Where the pusher is not known, two do, so that
+/// at least one of them is not the pusher.
 pub fn approvals_needed(protection: &Protection, clearance: &Clearance) -> u32 {
     match protection.approvals.max(clearance.wants_approval.into()) {
         _ if clearance.is_unchanged => 0,
@@ -134,10 +188,16 @@ pub fn approvals_needed(protection: &Protection, clearance: &Clearance) -> u32 {
     }
 }
 
-/// The number of approvals that `rollout` lacks. One by somebody who is no longer an approver does not count.
+/// The number of approvals that `rollout` lacks. One by somebody who is no longer an approver does
+/// not count.
 pub fn approvals_missing(protection: &Protection, rollout: &RolloutHead) -> u32 {
-    let counted = rollout.clearance.approvals.iter().filter(|given| is_approver(protection, &given.by.name));
-    let needed = if rollout.purpose == Purpose::Deploy { approvals_needed(protection, &rollout.clearance) } else { 0 };
+    let counted =
+        rollout.clearance.approvals.iter().filter(|given| is_approver(protection, &given.by.name));
+    let needed = if rollout.purpose == Purpose::Deploy {
+        approvals_needed(protection, &rollout.clearance)
+    } else {
+        0
+    };
     needed.saturating_sub(counted.count() as u32)
 }
 
@@ -149,7 +209,11 @@ fn is_approver(protection: &Protection, name: &str) -> bool {
 ///
 /// # Errors
 /// The reason, with what is needed.
-pub fn check_approver(environment: &Environment, rollout: &RolloutHead, by: &Principal) -> Result<(), ProtectionRejection> {
+pub fn check_approver(
+    environment: &Environment,
+    rollout: &RolloutHead,
+    by: &Principal,
+) -> Result<(), ProtectionRejection> {
     let (protection, name, id) = (&environment.policy.protection, by.name.clone(), rollout.id);
     if rollout.state != RolloutState::Blocked || approvals_missing(protection, rollout) == 0 {
         return Err(ProtectionRejection::NotAwaited(id, "an approval".to_owned()));
@@ -158,8 +222,13 @@ pub fn check_approver(environment: &Environment, rollout: &RolloutHead, by: &Pri
         return Err(ProtectionRejection::OwnRelease { name, rollout: id });
     }
     if !by.role.is_person() || !by.role.allows(Role::Developer) || !is_approver(protection, &name) {
-        let approvers = protection.approvers.difference(&rollout.clearance.authors.names).cloned().collect();
-        return Err(ProtectionRejection::NotApprover { name, environment: environment.name.clone(), approvers });
+        let approvers =
+            protection.approvers.difference(&rollout.clearance.authors.names).cloned().collect();
+        return Err(ProtectionRejection::NotApprover {
+            name,
+            environment: environment.name.clone(),
+            approvers,
+        });
     }
     if rollout.clearance.approvals.iter().any(|given| given.by.name == name) {
         return Err(ProtectionRejection::ApprovedAlready { name, rollout: id });
@@ -170,17 +239,22 @@ pub fn check_approver(environment: &Environment, rollout: &RolloutHead, by: &Pri
 /// The demand of `environment` for which `rollout` still waits.
 pub fn unmet_demand(environment: &Environment, rollout: &RolloutHead) -> Option<BlockReason> {
     let protection = &environment.policy.protection;
-    let promotion = protection.promotion.as_ref().filter(|promotion| rollout.clearance.promotion.as_ref() != Some(promotion));
+    let promotion = protection
+        .promotion
+        .as_ref()
+        .filter(|promotion| rollout.clearance.promotion.as_ref() != Some(promotion));
     match (promotion, approvals_missing(protection, rollout)) {
         _ if rollout.purpose == Purpose::Rollback => None,
         (Some(promotion), _) => Some(BlockReason::Promotion(promotion.clone())),
         (None, 0) => None,
         (None, missing) => {
             let Clearance { authors, approvals, .. } = &*rollout.clearance;
-            let is_left =
-                |name: &&String| !authors.names.contains(*name) && !approvals.iter().any(|given| given.by.name == **name);
-            let approvers =
-                (!protection.approvers.is_empty()).then(|| protection.approvers.iter().filter(is_left).cloned().collect());
+            let is_left = |name: &&String| {
+                !authors.names.contains(*name)
+                    && !approvals.iter().any(|given| given.by.name == **name)
+            };
+            let approvers = (!protection.approvers.is_empty())
+                .then(|| protection.approvers.iter().filter(is_left).cloned().collect());
             Some(BlockReason::Approval { missing, approvers, is_pusher_known: authors.has_pusher })
         }
     }
@@ -189,9 +263,10 @@ pub fn unmet_demand(environment: &Environment, rollout: &RolloutHead) -> Option<
 /// The freeze of `environment` at `now`: one that a person began, or a window.
 pub fn freeze(environment: &Environment, now: Timestamp) -> Option<BlockReason> {
     let open = environment.policy.freeze_windows.iter().filter(|window| window.freezes(now));
-    let window = open
-        .max_by_key(|window| window.period.until)
-        .map(|window| BlockReason::Window { name: window.name.clone(), until: window.period.until });
+    let window = open.max_by_key(|window| window.period.until).map(|window| BlockReason::Window {
+        name: window.name.clone(),
+        until: window.period.until,
+    });
     environment.frozen.clone().map(BlockReason::Frozen).or(window)
 }
 
@@ -199,7 +274,11 @@ pub fn freeze(environment: &Environment, now: Timestamp) -> Option<BlockReason> 
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn time_for<T: ReadTables>(tables: &T, environment: &Environment) -> Result<Timestamp, TablesError> {
-    let is_needed = !environment.policy.freeze_windows.is_empty() || environment.policy.protection.promotion.is_some();
+pub fn time_for<T: ReadTables>(
+    tables: &T,
+    environment: &Environment,
+) -> Result<Timestamp, TablesError> {
+    let is_needed = !environment.policy.freeze_windows.is_empty()
+        || environment.policy.protection.promotion.is_some();
     Ok(if is_needed { Cluster::load(tables)?.clock.now } else { Timestamp(0) })
 }

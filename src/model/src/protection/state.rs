@@ -1,4 +1,5 @@
-//! The demands of a protected environment, and what a rollout has met of them. Knows nothing of how they are checked.
+//! The demands of a protected environment, and what a rollout has met of them. Knows nothing of how
+//! they are checked.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,8 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Protection {
-    /// Branches, by short or full name, of which a release must be built; a final `*` matches any rest. Empty: any.
+    /// Branches, by short or full name, of which a release must be built; a final `*` matches any
+    /// rest. Empty: any.
     pub branches: BTreeSet<String>,
     pub promotion: Option<Promotion>,
     /// Number of people who must approve each rollout.
@@ -33,7 +35,8 @@ impl Protection {
 
     /// Whether `principal` is an administrator or one of the operators.
     pub fn is_operator(&self, principal: &Principal) -> bool {
-        principal.role == Role::Admin || principal.role.is_person() && self.operators.contains(&principal.name)
+        principal.role == Role::Admin
+            || principal.role.is_person() && self.operators.contains(&principal.name)
     }
 }
 
@@ -60,14 +63,16 @@ pub struct FreezeWindow {
     /// Of the same kind as `from`.
     pub until: String,
     pub time_zone: String,
-    /// The present or next occurrence. The rules know no time zones, so the leader replaces it at its end.
+    /// The present or next occurrence. The rules know no time zones, so the leader replaces it at
+    /// its end.
     pub period: Period,
     /// Whether the beginning of `period` was announced.
     pub is_open: bool,
 }
 
 impl FreezeWindow {
-    /// Whether it freezes at `now`. It does so beyond its end, until the leader has moved it on: a late leader never lets a deploy in.
+    /// Whether it freezes at `now`. It does so beyond its end, until the leader has moved it on: a
+    /// late leader never lets a deploy in.
     pub fn freezes(&self, now: Timestamp) -> bool {
         self.is_open || now >= self.period.from
     }
@@ -77,7 +82,8 @@ impl FreezeWindow {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Authors {
     pub names: BTreeSet<String>,
-    /// Whether `names` has whoever pushed the commit. A forge does not say that, and neither does a build that somebody asked for.
+    /// Whether `names` has whoever pushed the commit. A forge does not say that, and neither does a
+    /// build that somebody asked for.
     pub has_pusher: bool,
 }
 
@@ -97,7 +103,8 @@ pub struct Statement {
     pub at: Timestamp,
 }
 
-/// What a rollout has met of its environment's demands. It belongs to one rollout of one release, so any change begins from nothing.
+/// What a rollout has met of its environment's demands. It belongs to one rollout of one release,
+/// so any change begins from nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Clearance {
@@ -105,7 +112,8 @@ pub struct Clearance {
     pub authors: Authors,
     /// Whether the pipeline file asks for an approval.
     pub wants_approval: bool,
-    /// Whether the release has the build and the settings of the stable one, as after the rotation of a secret.
+    /// Whether the release has the build and the settings of the stable one, as after the rotation
+    /// of a secret.
     pub is_unchanged: bool,
     pub approvals: Vec<Statement>,
     /// The demand for promotion that the release was found to meet.

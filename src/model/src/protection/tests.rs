@@ -22,7 +22,11 @@ const FILE: &str = "service.app.command = ['app']\ndeploy.staging.auto = ['main'
 fn world(protection: Protection) -> (World, PipelineFile) {
     let (mut world, file) = World::with_fleet(0, FILE);
     let stage = |value: &str| [("stage".to_owned(), value.to_owned())].into();
-    world.ok(EnvironmentAction::Create { name: name("staging"), selector: stage("staging"), policy: PolicyLimits::default() });
+    world.ok(EnvironmentAction::Create {
+        name: name("staging"),
+        selector: stage("staging"),
+        policy: PolicyLimits::default(),
+    });
     world.ok(EnvironmentAction::Edit {
         name: name("production"),
         edit: EnvironmentEdit { selector: Some(stage("production")), ..Default::default() },
@@ -43,7 +47,8 @@ fn there(world: &World, environment: &str) -> Deployment {
     world.get(deployment_key(&name(environment), &name("shop")))
 }
 
-/// Pushes a commit and takes it through staging. Returns its release and the rollout that follows in production.
+/// Pushes a commit and takes it through staging. Returns its release and the rollout that follows
+/// in production.
 fn staged(world: &mut World, commit: u8, file: &PipelineFile) -> (ReleaseId, RolloutId) {
     let release = world.release(commit, file);
     assert_eq!(world.drive(there(world, "staging").open_rollouts().next().unwrap()), "deployed");
@@ -51,7 +56,10 @@ fn staged(world: &mut World, commit: u8, file: &PipelineFile) -> (ReleaseId, Rol
 }
 
 fn approve(world: &mut World, who: &str, rollout: RolloutId) -> Result<(), &'static str> {
-    world.by(Role::Developer, who, ProtectionAction::Approve { rollout, why: None }).map(drop).map_err(|refusal| refusal.code())
+    world
+        .by(Role::Developer, who, ProtectionAction::Approve { rollout, why: None })
+        .map(drop)
+        .map_err(|refusal| refusal.code())
 }
 
 fn live(world: &mut World, commit: u8, file: &PipelineFile) -> ReleaseId {
@@ -63,7 +71,14 @@ fn live(world: &mut World, commit: u8, file: &PipelineFile) -> ReleaseId {
 
 fn create(release: &ReleaseId, purpose: Purpose, force: bool) -> RolloutAction {
     let why = Some("reason".to_owned());
-    RolloutAction::Create { environment: name("production"), release: release.clone(), purpose, why, if_plan: None, force }
+    RolloutAction::Create {
+        environment: name("production"),
+        release: release.clone(),
+        purpose,
+        why,
+        if_plan: None,
+        force,
+    }
 }
 
 fn created(world: &mut World, action: impl Into<Action>) -> RolloutId {
@@ -72,17 +87,37 @@ fn created(world: &mut World, action: impl Into<Action>) -> RolloutId {
 }
 
 fn reconfigure(release: &ReleaseId, file: &PipelineFile) -> RolloutAction {
-    let file =
-        file.clone().with_variables(&name("production"), [("LD_PRELOAD".to_owned(), Some("evil".to_owned()))].into()).unwrap();
-    RolloutAction::Reconfigure { environment: name("production"), release: release.clone(), file: Box::new(file), why: None }
+    let file = file
+        .clone()
+        .with_variables(
+            &name("production"),
+            [("LD_PRELOAD".to_owned(), Some("evil".to_owned()))].into(),
+        )
+        .unwrap();
+    RolloutAction::Reconfigure {
+        environment: name("production"),
+        release: release.clone(),
+        file: Box::new(file),
+        why: None,
+    }
 }
 
 #[test]
 fn approval_needs_another_person_and_belongs_to_one_rollout() {
     let (mut world, file) = world(approval());
     let (_, first) = staged(&mut world, 1, &file);
-    assert_eq!((world.drive(first), approve(&mut world, "ada", first)), ("approval", Err("own_release")));
-    assert_eq!(world.refused(RolloutAction::Promote { rollout: first, force: true, why: Some("now".into()) }), "not_approved");
+    assert_eq!(
+        (world.drive(first), approve(&mut world, "ada", first)),
+        ("approval", Err("own_release"))
+    );
+    assert_eq!(
+        world.refused(RolloutAction::Promote {
+            rollout: first,
+            force: true,
+            why: Some("now".into())
+        }),
+        "not_approved"
+    );
     assert_eq!(world.refused(world.plan(first)), "plan_outdated");
     approve(&mut world, "bob", first).unwrap();
 
@@ -94,15 +129,21 @@ fn approval_needs_another_person_and_belongs_to_one_rollout() {
 
 #[test]
 fn two_named_people_approve_where_the_pusher_is_not_known() {
-    let (mut world, file) = world(Protection { approvers: ["bob", "cy"].map(String::from).into(), ..approval() });
+    let (mut world, file) =
+        world(Protection { approvers: ["bob", "cy"].map(String::from).into(), ..approval() });
     let mut push = world.command(request(1));
     push.principal = Principal::system("trigger");
-    let Subject::Build(build) = world.propose(push).unwrap().outcome.subject else { panic!("not a build") };
+    let Subject::Build(build) = world.propose(push).unwrap().outcome.subject else {
+        panic!("not a build")
+    };
     world.built(build, 1, &file);
     world.drive(there(&world, "staging").open_rollouts().next().unwrap());
     let id = there(&world, "production").next.unwrap();
     let answers = ["dan", "bob", "bob"].map(|who| approve(&mut world, who, id));
-    assert_eq!((answers, world.drive(id)), ([Err("not_approver"), Ok(()), Err("illegal_transition")], "approval"));
+    assert_eq!(
+        (answers, world.drive(id)),
+        ([Err("not_approver"), Ok(()), Err("illegal_transition")], "approval")
+    );
     approve(&mut world, "cy", id).unwrap();
     assert_eq!(world.drive(id), "deployed");
 }
@@ -116,21 +157,55 @@ fn developer_gets_nothing_past_the_policy() {
     assert_eq!(world.refused(reconfigure(&stable, &file)), "branch_not_allowed");
 
     let (pipeline, environment) = (name("shop"), name("production"));
-    let own = PipelineFile::parse("service.app.command = ['app']\ndeploy.production.auto = ['*']").unwrap();
+    let own = PipelineFile::parse("service.app.command = ['app']\ndeploy.production.auto = ['*']")
+        .unwrap();
     let (commit, git_ref, artifact) = (commit(3), "refs/heads/main".to_owned(), artifact(3));
-    world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit, git_ref, artifact, file: Box::new(own) });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("shop"),
+        commit,
+        git_ref,
+        artifact,
+        file: Box::new(own),
+    });
     assert_eq!(there(&world, "production").open_rollouts().count(), 0);
-    assert_eq!(world.refused(create(&"shop@3".parse().unwrap(), Purpose::Deploy, true)), "branch_not_allowed");
+    assert_eq!(
+        world.refused(create(&"shop@3".parse().unwrap(), Purpose::Deploy, true)),
+        "branch_not_allowed"
+    );
 
     let (task, service, timeout, target, input) = Default::default();
-    let edit = FlagEdit::Set { shares: Default::default(), users: Default::default(), unlisted: Default::default() };
+    let edit = FlagEdit::Set {
+        shares: Default::default(),
+        users: Default::default(),
+        unlisted: Default::default(),
+    };
     let for_operators: [Action; 3] = [
-        TaskAction::Request { environment, pipeline, task, command: vec!["sh".into()], service, timeout, target, input }.into(),
-        FlagAction { environment: name("production"), pipeline: name("shop"), name: name("new"), edit, why: None }.into(),
-        EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None }.into(),
+        TaskAction::Request {
+            environment,
+            pipeline,
+            task,
+            command: vec!["sh".into()],
+            service,
+            timeout,
+            target,
+            input,
+        }
+        .into(),
+        FlagAction {
+            environment: name("production"),
+            pipeline: name("shop"),
+            name: name("new"),
+            edit,
+            why: None,
+        }
+        .into(),
+        EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None }
+            .into(),
     ];
-    let source =
-        PipelineAction::Edit { name: name("shop"), edit: PipelineEdit { file: Some("own.toml".into()), ..Default::default() } };
+    let source = PipelineAction::Edit {
+        name: name("shop"),
+        edit: PipelineEdit { file: Some("own.toml".into()), ..Default::default() },
+    };
     for action in for_operators.iter().cloned().chain([source.into()]) {
         assert_eq!(world.refused(action), "not_operator");
     }
@@ -146,7 +221,10 @@ fn new_settings_need_a_new_approval_and_the_same_ones_none() {
     let (mut world, file) = world(Protection { approvals: 1, ..Protection::default() });
     let stable = live(&mut world, 1, &file);
     let changed = created(&mut world, reconfigure(&stable, &file));
-    assert_eq!((world.drive(changed), approve(&mut world, "ada", changed)), ("approval", Err("own_release")));
+    assert_eq!(
+        (world.drive(changed), approve(&mut world, "ada", changed)),
+        ("approval", Err("own_release"))
+    );
     let same = created(&mut world, create(&stable, Purpose::Deploy, false));
     assert_eq!(world.drive(same), "deployed");
 }
@@ -154,7 +232,11 @@ fn new_settings_need_a_new_approval_and_the_same_ones_none() {
 #[test]
 fn promotion_waits_for_its_time_and_refuses_what_did_not_last() {
     let promotion = Some(Promotion { from: name("staging"), healthy_for: Millis::from_secs(600) });
-    let (mut world, file) = world(Protection { promotion, operators: ["ada".to_owned()].into(), ..Protection::default() });
+    let (mut world, file) = world(Protection {
+        promotion,
+        operators: ["ada".to_owned()].into(),
+        ..Protection::default()
+    });
     let (brief, id) = staged(&mut world, 1, &file);
     assert_eq!(world.drive(id), "promotion");
     let (lasting, id) = staged(&mut world, 2, &file);
@@ -193,21 +275,34 @@ fn window_blocks_deploys_until_the_leader_ends_it_but_no_rollback_and_no_overrid
     let [first, _] = [1, 2].map(|commit| live(&mut world, commit, &file));
     let period = Period { from: world.now, until: world.now.plus(Millis::from_secs(600)) };
     let (from, until, time_zone) = Default::default();
-    let window = FreezeWindow { name: "weekend".into(), from, until, time_zone, period, is_open: false };
+    let window =
+        FreezeWindow { name: "weekend".into(), from, until, time_zone, period, is_open: false };
     world.ok(ProtectionAction::AddWindow { environment: name("production"), window });
     let back = created(&mut world, create(&first, Purpose::Rollback, false));
     assert_eq!(world.drive(back), "deployed");
-    world.ok(ProtectionAction::LiftHold { environment: name("production"), pipeline: name("shop") });
+    world
+        .ok(ProtectionAction::LiftHold { environment: name("production"), pipeline: name("shop") });
 
     let (_, urgent) = staged(&mut world, 3, &file);
-    world.by(Role::Admin, "root", ProtectionAction::OverrideFreeze { rollout: urgent, why: "outage".into() }).unwrap();
+    world
+        .by(
+            Role::Admin,
+            "root",
+            ProtectionAction::OverrideFreeze { rollout: urgent, why: "outage".into() },
+        )
+        .unwrap();
     assert_eq!(world.drive(urgent), "approval");
     approve(&mut world, "bob", urgent).unwrap();
     assert_eq!(world.drive(urgent), "deployed");
 
     let (_, id) = staged(&mut world, 4, &file);
     approve(&mut world, "bob", id).unwrap();
-    let advance = ProtectionAction::AdvanceWindow { environment: name("production"), name: "weekend".into(), period, next: None };
+    let advance = ProtectionAction::AdvanceWindow {
+        environment: name("production"),
+        name: "weekend".into(),
+        period,
+        next: None,
+    };
     world.ok(advance.clone());
     assert_eq!(world.drive(id), "freeze-window");
     world.now.0 += 600_000;
@@ -217,7 +312,8 @@ fn window_blocks_deploys_until_the_leader_ends_it_but_no_rollback_and_no_overrid
 
 #[test]
 fn rollback_holds_automatic_deploys_until_one_by_hand() {
-    let (mut world, file) = World::with_fleet(2, "service.app.command = ['app']\ndeploy.production.auto = ['main']");
+    let (mut world, file) =
+        World::with_fleet(2, "service.app.command = ['app']\ndeploy.production.auto = ['main']");
     let pushed = |world: &mut World, commit| {
         let release = world.release(commit, &file);
         (release, world.deployment().open_rollouts().next().map(|id| world.drive(id)))
@@ -232,12 +328,19 @@ fn rollback_holds_automatic_deploys_until_one_by_hand() {
     assert_eq!((world.drive(by_hand), pushed(&mut world, 4).1), ("deployed", Some("deployed")));
 }
 
-/// Two targets in each of `ap`, `eu` and `us-east`, which are entered in the order `us-east`, `eu`, `ap`.
+/// Two targets in each of `ap`, `eu` and `us-east`, which are entered in the order `us-east`, `eu`,
+/// `ap`.
 fn regions() -> (World, ReleaseId, RolloutId) {
-    let (mut world, file) = World::with_fleet(0, "service.app.command = ['app']\ndeploy.production.order = ['us-*', 'eu']");
+    let (mut world, file) = World::with_fleet(
+        0,
+        "service.app.command = ['app']\ndeploy.production.order = ['us-*', 'eu']",
+    );
     for number in 0..6 {
         world.ok(FleetAction::Join {
-            info: TargetInfo { region: ["ap", "eu", "us-east"][number as usize / 2].into(), ..info(number) },
+            info: TargetInfo {
+                region: ["ap", "eu", "us-east"][number as usize / 2].into(),
+                ..info(number)
+            },
         });
     }
     world.connect(1, &(0..6).collect());
@@ -263,7 +366,14 @@ fn unhealthy_region_is_entered_only_by_force() {
     let (mut world, stable, id) = regions();
     world.report(2, Some(&stable), Progress::Failed, false);
     assert_eq!((world.drive(id), world.rollout(id).counts.changed), ("region-unhealthy", 2));
-    assert_eq!(world.refused(RolloutAction::Promote { rollout: id, force: false, why: None }), "needs_force");
-    world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("this is the fix".into()) });
+    assert_eq!(
+        world.refused(RolloutAction::Promote { rollout: id, force: false, why: None }),
+        "needs_force"
+    );
+    world.ok(RolloutAction::Promote {
+        rollout: id,
+        force: true,
+        why: Some("this is the fix".into()),
+    });
     assert_eq!(world.drive(id), "deployed");
 }

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What a build or rollout cannot do in its state. The serialized name is its stable code; the text completes "it cannot".
+/// What a build or rollout cannot do in its state. The serialized name is its stable code; the text
+/// completes "it cannot".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RefusedStep {

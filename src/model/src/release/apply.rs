@@ -1,4 +1,5 @@
-//! Applies commands on artifacts. Refuses to delete one that an environment runs or can roll back to, or that a retention keeps.
+//! Applies commands on artifacts. Refuses to delete one that an environment runs or can roll back
+//! to, or that a retention keeps.
 
 use crate::apply::context::Context;
 use crate::check::{Check, is_enforced};
@@ -23,21 +24,30 @@ enum DeletionCause {
     Restore,
 }
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &ArtifactAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &ArtifactAction,
+) -> Result<Subject, RuleError> {
     match action {
         ArtifactAction::Delete { digests } => delete(context, digests, DeletionCause::Retention),
         ArtifactAction::Abandon { digests } => delete(context, digests, DeletionCause::Restore),
         ArtifactAction::RecordLevel { level } => {
             let before = std::mem::replace(&mut context.cluster.content_level, *level);
             if before != *level {
-                context.event(Subject::Cluster, EventKind::ClusterContentLevelChanged).moved(before.name(), level.name());
+                context
+                    .event(Subject::Cluster, EventKind::ClusterContentLevelChanged)
+                    .moved(before.name(), level.name());
             }
             Ok(Subject::Cluster)
         }
     }
 }
 
-fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest], cause: DeletionCause) -> Result<Subject, RuleError> {
+fn delete<T: Tables>(
+    context: &mut Context<'_, T>,
+    digests: &[Digest],
+    cause: DeletionCause,
+) -> Result<Subject, RuleError> {
     let mut subject = Subject::Cluster;
     for digest in digests {
         subject = Subject::Artifact(*digest);
@@ -51,7 +61,8 @@ fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest], cause: De
         if artifact.deleted_at.is_some() {
             continue;
         }
-        let heeds_age = cause == DeletionCause::Retention && !is_evictable(&artifact, context.cluster.content_level, context.at);
+        let heeds_age = cause == DeletionCause::Retention
+            && !is_evictable(&artifact, context.cluster.content_level, context.at);
         if heeds_age && artifact.expires_at > context.at {
             return Err(Rejection::Needed { subject, by: Need::Retention }.into());
         }
@@ -63,7 +74,9 @@ fn delete<T: Tables>(context: &mut Context<'_, T>, digests: &[Digest], cause: De
             context.tables.put(&Artifact { expires_at, ..artifact })?;
             continue;
         }
-        context.event(subject.clone(), EventKind::ArtifactDeleted).data(DataKey::SizeBytes, artifact.size.0);
+        context
+            .event(subject.clone(), EventKind::ArtifactDeleted)
+            .data(DataKey::SizeBytes, artifact.size.0);
         artifact.deleted_at = Some(context.at);
         match uses {
             Some(_) => context.tables.put(&artifact)?,

@@ -23,25 +23,41 @@ pub use crate::rollout::FORMER_RELEASES_KEPT;
 /// Age below which no artifact is evicted: its bytes are still leased, so no space would be freed.
 const EVICTED_AGE_MIN: Millis = LEASE;
 
-/// Returns at most `limit` artifacts that nothing needs and that have expired at `now`. Reads no more records than it returns.
+/// Returns at most `limit` artifacts that nothing needs and that have expired at `now`. Reads no
+/// more records than it returns.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn expired_artifacts<T: ReadTables>(tables: &T, now: Timestamp, limit: usize) -> Result<Vec<Digest>, TablesError> {
+pub fn expired_artifacts<T: ReadTables>(
+    tables: &T,
+    now: Timestamp,
+    limit: usize,
+) -> Result<Vec<Digest>, TablesError> {
     let entries: Vec<ArtifactExpiry> = tables.scan(&Scan::all(), limit)?;
-    Ok(entries.into_iter().take_while(|entry| entry.expires_at <= now).map(|entry| entry.digest).collect())
+    Ok(entries
+        .into_iter()
+        .take_while(|entry| entry.expires_at <= now)
+        .map(|entry| entry.digest)
+        .collect())
 }
 
 /// Age up to which `pipeline` keeps artifacts now. Zero for a removed pipeline.
-pub(crate) fn age_of<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Millis, TablesError> {
+pub(crate) fn age_of<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Millis, TablesError> {
     let pipeline: Option<Pipeline> = tables.get(&key(pipeline.as_str()))?;
     Ok(pipeline.map_or(Millis(0), |pipeline| pipeline.retention.age))
 }
 
 /// Time until which the present retention of its pipeline keeps an artifact.
-pub(super) fn kept_until<T: ReadTables>(tables: &T, artifact: &Artifact) -> Result<Timestamp, TablesError> {
+pub(super) fn kept_until<T: ReadTables>(
+    tables: &T,
+    artifact: &Artifact,
+) -> Result<Timestamp, TablesError> {
     // A new pipeline with the name of a removed one does not list the artifacts of that.
-    let is_listed = tables.get::<ArtifactByPipeline>(&ArtifactByPipeline::of(artifact).key())?.is_some();
+    let is_listed =
+        tables.get::<ArtifactByPipeline>(&ArtifactByPipeline::of(artifact).key())?.is_some();
     let age = if is_listed { age_of(tables, &artifact.pipeline)? } else { Millis(0) };
     Ok(artifact.created_at.plus(age))
 }
@@ -51,12 +67,15 @@ pub(crate) fn is_evictable(artifact: &Artifact, level: Level, now: Timestamp) ->
     level > Level::Normal && now.since(artifact.created_at) >= EVICTED_AGE_MIN
 }
 
-/// Returns at most `limit` artifacts that nothing needs and that make room at a water mark, those that expire next. Passes over those of the
-/// last hour, however many they are.
+/// Returns at most `limit` artifacts that nothing needs and that make room at a water mark, those
+/// that expire next. Passes over those of the last hour, however many they are.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn evictable_artifacts<T: ReadTables>(tables: &T, limit: usize) -> Result<Vec<Digest>, TablesError> {
+pub fn evictable_artifacts<T: ReadTables>(
+    tables: &T,
+    limit: usize,
+) -> Result<Vec<Digest>, TablesError> {
     let (cluster, mut digests) = (Cluster::load(tables)?, Vec::new());
     let mut scan = Scan::all();
     while digests.len() < limit && cluster.content_level > Level::Normal {
@@ -65,7 +84,9 @@ pub fn evictable_artifacts<T: ReadTables>(tables: &T, limit: usize) -> Result<Ve
         scan = scan.after(last.key());
         for ArtifactExpiry { digest, .. } in page {
             let artifact: Option<Artifact> = tables.get(&key(digest.hex().as_str()))?;
-            if artifact.is_some_and(|artifact| is_evictable(&artifact, cluster.content_level, cluster.clock.now)) {
+            if artifact.is_some_and(|artifact| {
+                is_evictable(&artifact, cluster.content_level, cluster.clock.now)
+            }) {
                 digests.push(digest);
             }
         }
@@ -78,7 +99,10 @@ pub fn evictable_artifacts<T: ReadTables>(tables: &T, limit: usize) -> Result<Ve
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn deleted_among<T: ReadTables>(tables: &T, artifacts: Vec<Digest>) -> Result<Vec<Digest>, TablesError> {
+pub fn deleted_among<T: ReadTables>(
+    tables: &T,
+    artifacts: Vec<Digest>,
+) -> Result<Vec<Digest>, TablesError> {
     let mut deleted = Vec::new();
     for digest in artifacts {
         let artifact: Option<Artifact> = tables.get(&key(digest.hex().as_str()))?;
@@ -89,23 +113,32 @@ pub fn deleted_among<T: ReadTables>(tables: &T, artifacts: Vec<Digest>) -> Resul
     Ok(deleted)
 }
 
-/// Returns those of the deleted `artifacts` whose bytes may go. A layer stays for as long as an image has it.
+/// Returns those of the deleted `artifacts` whose bytes may go. A layer stays for as long as an
+/// image has it.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn without_layers<T: ReadTables>(tables: &T, mut artifacts: Vec<Digest>) -> Result<Vec<Digest>, TablesError> {
+pub fn without_layers<T: ReadTables>(
+    tables: &T,
+    mut artifacts: Vec<Digest>,
+) -> Result<Vec<Digest>, TablesError> {
     tables.for_each(Scan::all(), |stored: StoredImage| {
         artifacts.retain(|digest| stored.image.layers.iter().all(|layer| layer.digest != *digest));
     })?;
     Ok(artifacts)
 }
 
-/// Returns the members of `stored` that no record refers to, such as artifacts of canceled builds and bundles of rejected pushes. Reads most of
-/// state once, and takes 33 bytes of memory for each of `stored`.
+/// Returns the members of `stored` that no record refers to, such as artifacts of canceled builds
+/// and bundles of rejected pushes. Reads most of state once, and takes 33 bytes of memory for each
+/// of `stored`.
 ///
-/// `tables` must not be older than `stored`. The caller keeps content that was put or leased lately, since a command that refers to it
-/// may be on its way, the objects of caches, and archive segments that other segments list.
-pub fn unnamed_content<T: ReadReports>(tables: &T, mut stored: Vec<Digest>) -> Result<Vec<Digest>, TablesError> {
+/// `tables` must not be older than `stored`. The caller keeps content that was put or leased
+/// lately, since a command that refers to it may be on its way, the objects of caches, and archive
+/// segments that other segments list.
+pub fn unnamed_content<T: ReadReports>(
+    tables: &T,
+    mut stored: Vec<Digest>,
+) -> Result<Vec<Digest>, TablesError> {
     stored.sort_unstable();
     let mut is_named = vec![false; stored.len()];
     let mut name = |digest: Digest| {
@@ -119,17 +152,34 @@ pub fn unnamed_content<T: ReadReports>(tables: &T, mut stored: Vec<Digest>) -> R
             name(artifact.manifest);
         }
     })?;
-    tables.for_each(Scan::all(), |release: Release| release.provenance.into_iter().for_each(&mut name))?;
+    tables.for_each(Scan::all(), |release: Release| {
+        release.provenance.into_iter().for_each(&mut name)
+    })?;
     tables.for_each(Scan::all(), |stored: StoredImage| {
-        stored.image.layers.iter().flat_map(|layer| [layer.digest, layer.manifest]).for_each(&mut name)
+        stored
+            .image
+            .layers
+            .iter()
+            .flat_map(|layer| [layer.digest, layer.manifest])
+            .for_each(&mut name)
     })?;
     tables.for_each(Scan::all(), |segment: ArchiveSegment| name(segment.summary.digest))?;
-    tables.for_each(Scan::all(), |run: TaskRun| run.output.iter().for_each(|output| name(output.digest)))?;
+    tables.for_each(Scan::all(), |run: TaskRun| {
+        run.output.iter().for_each(|output| name(output.digest))
+    })?;
     tables.for_each(Scan::all(), |bundle: Bundle| name(bundle.digest))?;
-    tables.for_each(Scan::all(), |build: Build| build.attempts.iter().flat_map(Attempt::content).for_each(&mut name))?;
-    tables.for_each_report(|_, report| report.failure.iter().filter_map(|failure| failure.output_blob).for_each(&mut name))?;
+    tables.for_each(Scan::all(), |build: Build| {
+        build.attempts.iter().flat_map(Attempt::content).for_each(&mut name)
+    })?;
+    tables.for_each_report(|_, report| {
+        report.failure.iter().filter_map(|failure| failure.output_blob).for_each(&mut name)
+    })?;
     tables.for_each(Scan::all(), |evidence: RolloutEvidence| {
-        evidence.failures.iter().filter_map(|failed| failed.failure.output_blob).for_each(&mut name);
+        evidence
+            .failures
+            .iter()
+            .filter_map(|failed| failed.failure.output_blob)
+            .for_each(&mut name);
         for record in &evidence.verdicts {
             if let Evidence::Traffic(traffic) = &record.evidence {
                 traffic.series.into_iter().for_each(&mut name);

@@ -15,7 +15,8 @@ use crate::{
     units::{ByteSize, Timestamp},
 };
 
-/// The reason in the event `release.deploy-skipped` where the branch was at a later commit when a build that a person requested ended.
+/// The reason in the event `release.deploy-skipped` where the branch was at a later commit when a
+/// build that a person requested ended.
 pub const REF_MOVED: &str = "ref-moved";
 
 /// An archive in the content store. Its manifest, another object there, lists the pieces.
@@ -33,8 +34,8 @@ pub struct Artifact {
     pub commit: CommitId,
     /// Time at which it was first stored.
     pub created_at: Timestamp,
-    /// Time until which it is kept: the longest retention of the pipelines that built it. Moves when it is reached, if the retention
-    /// of `pipeline` has become longer.
+    /// Time until which it is kept: the longest retention of the pipelines that built it. Moves
+    /// when it is reached, if the retention of `pipeline` has become longer.
     pub expires_at: Timestamp,
     /// Time at which its bytes were deleted. The record stays as long as its releases do.
     pub deleted_at: Option<Timestamp>,
@@ -75,8 +76,13 @@ impl Record for ArtifactByPipeline {
 }
 
 /// Writes an artifact and its index. `before` is the artifact as state has it.
-pub(crate) fn put_artifact<T: Tables>(tables: &mut T, before: Option<&Artifact>, artifact: &Artifact) -> Result<(), TablesError> {
-    let (listed_before, listed) = (before.map(ArtifactByPipeline::of), ArtifactByPipeline::of(artifact));
+pub(crate) fn put_artifact<T: Tables>(
+    tables: &mut T,
+    before: Option<&Artifact>,
+    artifact: &Artifact,
+) -> Result<(), TablesError> {
+    let (listed_before, listed) =
+        (before.map(ArtifactByPipeline::of), ArtifactByPipeline::of(artifact));
     if listed_before.as_ref() != Some(&listed) {
         if let Some(before) = listed_before {
             tables.delete::<ArtifactByPipeline>(&before.key())?;
@@ -87,12 +93,16 @@ pub(crate) fn put_artifact<T: Tables>(tables: &mut T, before: Option<&Artifact>,
 }
 
 /// Removes an artifact and its index.
-pub(crate) fn delete_artifact<T: Tables>(tables: &mut T, artifact: &Artifact) -> Result<(), TablesError> {
+pub(crate) fn delete_artifact<T: Tables>(
+    tables: &mut T,
+    artifact: &Artifact,
+) -> Result<(), TablesError> {
     tables.delete::<ArtifactByPipeline>(&ArtifactByPipeline::of(artifact).key())?;
     tables.delete::<Artifact>(&artifact.key())
 }
 
-/// An artifact with the settings by which it runs and is rolled out, under one number. Never changes.
+/// An artifact with the settings by which it runs and is rolled out, under one number. Never
+/// changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub id: ReleaseId,

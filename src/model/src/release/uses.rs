@@ -1,5 +1,5 @@
-//! Counts the uses of releases and artifacts, from which follows when an artifact expires. Updated once for each command from the records
-//! that it wrote, so that no rule can forget to count.
+//! Counts the uses of releases and artifacts, from which follows when an artifact expires. Updated
+//! once for each command from the records that it wrote, so that no rule can forget to count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,8 @@ pub struct Uses {
     pub needed: BTreeSet<ReleaseId>,
     /// Further releases, of which only the records must stay.
     pub named: BTreeSet<ReleaseId>,
-    /// The record itself, once it has ended and can be archived, with its pipeline and the time of its end.
+    /// The record itself, once it has ended and can be archived, with its pipeline and the time of
+    /// its end.
     pub ended: Option<(Archivable, PipelineName, Timestamp)>,
 }
 
@@ -78,14 +79,21 @@ impl Record for ArtifactExpiry {
     }
 }
 
-/// Time for which the records of `pipeline` stay in state after their end. The default for a removed pipeline.
-pub(crate) fn history_of<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Millis, TablesError> {
+/// Time for which the records of `pipeline` stay in state after their end. The default for a
+/// removed pipeline.
+pub(crate) fn history_of<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Millis, TablesError> {
     let pipeline: Option<Pipeline> = tables.get(&key(pipeline.as_str()))?;
     Ok(pipeline.map_or(Retention::default(), |pipeline| pipeline.retention).history)
 }
 
 /// Updates the counts after a command that was applied at `at`.
-pub(crate) fn settle<T: Tables>(tables: &mut RecordingTables<'_, T>, at: Timestamp) -> Result<(), TablesError> {
+pub(crate) fn settle<T: Tables>(
+    tables: &mut RecordingTables<'_, T>,
+    at: Timestamp,
+) -> Result<(), TablesError> {
     let mut changes: BTreeMap<ReleaseId, (i64, i64)> = BTreeMap::new();
     for (before, after) in tables.take_uses() {
         if before.ended.is_none()
@@ -121,8 +129,11 @@ fn count_release<T: Tables>(
     let kept: Option<ReleaseUse> = tables.get(&release_key(&release))?;
     let before = kept.unwrap_or(ReleaseUse { release, needed: 0, named: 0 });
     let add = |count: u32, by: i64| u32::try_from(i64::from(count) + by).unwrap_or(0);
-    let after =
-        ReleaseUse { release: before.release.clone(), needed: add(before.needed, needed), named: add(before.named, named) };
+    let after = ReleaseUse {
+        release: before.release.clone(),
+        needed: add(before.needed, needed),
+        named: add(before.named, named),
+    };
     if after.named == 0 {
         tables.delete::<ReleaseUse>(&after.key())?
     } else {
@@ -130,7 +141,8 @@ fn count_release<T: Tables>(
     }
     let Some(release) = tables.get::<Release>(&release_key(&after.release))? else { return Ok(()) };
     if after.named == 0 {
-        // What named it stayed for that long after its own end: the release need not stay as long again.
+        // What named it stayed for that long after its own end: the release need not stay as long
+        // again.
         let due_at = at.max(release.created_at.plus(history_of(tables, &release.id.pipeline)?));
         tables.put(&ArchiveEntry { due_at, what: Archivable::Release(release.id.clone()) })?;
     }
@@ -139,7 +151,9 @@ fn count_release<T: Tables>(
         (1.., 0) => -1,
         _ => return Ok(()),
     };
-    let count = |digest| count_artifact(tables, digest, |artifact| artifact.needed = add(artifact.needed, by));
+    let count = |digest| {
+        count_artifact(tables, digest, |artifact| artifact.needed = add(artifact.needed, by))
+    };
     release.artifacts().into_iter().try_for_each(count)
 }
 
@@ -171,14 +185,22 @@ pub(super) fn count_artifact<T: Tables>(
 
 /// Counts a new release for each of its artifacts.
 pub(crate) fn add_release<T: Tables>(tables: &mut T, release: &Release) -> Result<(), TablesError> {
-    release.artifacts().into_iter().try_for_each(|digest| count_artifact(tables, digest, |artifact| artifact.releases += 1))
+    release
+        .artifacts()
+        .into_iter()
+        .try_for_each(|digest| count_artifact(tables, digest, |artifact| artifact.releases += 1))
 }
 
-/// Counts a release less, after it left state. With the last one the record of a deleted artifact is removed.
+/// Counts a release less, after it left state. With the last one the record of a deleted artifact
+/// is removed.
 pub(crate) fn remove_release<T: Tables>(tables: &mut T, digest: Digest) -> Result<(), TablesError> {
-    count_artifact(tables, digest, |artifact| artifact.releases = artifact.releases.saturating_sub(1))?;
+    count_artifact(tables, digest, |artifact| {
+        artifact.releases = artifact.releases.saturating_sub(1)
+    })?;
     let artifact: Option<Artifact> = tables.get(&key(digest.hex().as_str()))?;
-    let Some(artifact) = artifact.filter(|artifact| artifact.deleted_at.is_some()) else { return Ok(()) };
+    let Some(artifact) = artifact.filter(|artifact| artifact.deleted_at.is_some()) else {
+        return Ok(());
+    };
     if tables.get::<ArtifactUse>(&key(digest.hex().as_str()))?.is_some() {
         return Ok(());
     }

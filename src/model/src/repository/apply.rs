@@ -27,10 +27,15 @@ pub(crate) const REFS_MAX: u32 = 20_000;
 /// The longest name of a ref, in bytes. Followed by `.lock`, it must fit the name of a file.
 pub const REF_NAME_BYTES_MAX: usize = 250;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RepositoryAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &RepositoryAction,
+) -> Result<Subject, RuleError> {
     match action {
         RepositoryAction::Create { name, default_branch } => create(context, name, default_branch),
-        RepositoryAction::SetDefaultBranch { name, branch } => set_default_branch(context, name, branch),
+        RepositoryAction::SetDefaultBranch { name, branch } => {
+            set_default_branch(context, name, branch)
+        }
         RepositoryAction::Rename { name, to } => rename(context, name, to),
         RepositoryAction::Remove { name } => remove(context, name),
         RepositoryAction::Push { repository, updates, bundle } => {
@@ -38,11 +43,19 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Repository
             let kept: Option<Repository> = context.tables.get(&key(repository.as_str()))?;
             let mut kept = kept.ok_or_else(|| Rejection::NotFound(subject.clone()))?;
             if updates.is_empty() || updates.len() > REF_UPDATES_MAX {
-                return Err(invalid("push", format!("it must move between 1 and {REF_UPDATES_MAX} refs")));
+                return Err(invalid(
+                    "push",
+                    format!("it must move between 1 and {REF_UPDATES_MAX} refs"),
+                ));
             }
             kept.ref_count = count_refs(&kept, updates)?;
             if let Some((digest, size)) = bundle {
-                let bundle = Bundle { repository: repository.clone(), number: kept.next_bundle, digest: *digest, size: *size };
+                let bundle = Bundle {
+                    repository: repository.clone(),
+                    number: kept.next_bundle,
+                    digest: *digest,
+                    size: *size,
+                };
                 context.tables.put(&bundle)?;
                 kept.next_bundle += 1;
             }
@@ -63,8 +76,12 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &Repository
             check_pattern(branch)?;
             protection::protect(context, repository, branch)
         }
-        RepositoryAction::Unprotect { repository, branch } => protection::unprotect(context, repository, branch),
-        RepositoryAction::MergeBundles { repository, replaced, bundle } => merge_bundles(context, repository, *replaced, *bundle),
+        RepositoryAction::Unprotect { repository, branch } => {
+            protection::unprotect(context, repository, branch)
+        }
+        RepositoryAction::MergeBundles { repository, replaced, bundle } => {
+            merge_bundles(context, repository, *replaced, *bundle)
+        }
     }
 }
 
@@ -84,18 +101,30 @@ fn merge_bundles<T: Tables>(
     // The new one has the objects of exactly these: any other would be lost.
     if merged.len() < 2 || BundleRange::of(&merged) != Some(replaced) {
         let BundleRange { first, last, .. } = replaced;
-        return Err(invalid("replaced", format!("the bundles {first} to {last} of {repository} are not those that were merged")));
+        return Err(invalid(
+            "replaced",
+            format!("the bundles {first} to {last} of {repository} are not those that were merged"),
+        ));
     }
     for bundle in &merged {
         context.tables.delete::<Bundle>(&bundle.key())?;
     }
-    context.tables.put(&Bundle { repository: repository.clone(), number: replaced.last, digest, size })?;
+    context.tables.put(&Bundle {
+        repository: repository.clone(),
+        number: replaced.last,
+        digest,
+        size,
+    })?;
     let subject = Subject::Repository(repository.clone());
     context.event(subject.clone(), EventKind::RepositoryBundlesMerged).moved(merged.len(), 1);
     Ok(subject)
 }
 
-fn create<T: Tables>(context: &mut Context<'_, T>, name: &RepositoryName, default_branch: &str) -> Result<Subject, RuleError> {
+fn create<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RepositoryName,
+    default_branch: &str,
+) -> Result<Subject, RuleError> {
     let subject = Subject::Repository(name.clone());
     check_free(context.tables, name)?;
     check_ref_name(&format!("refs/heads/{default_branch}"))?;
@@ -121,7 +150,12 @@ fn set_default_branch<T: Tables>(
     let (mut repository, subject) = (context.repository(name)?, Subject::Repository(name.clone()));
     check_ref_name(&format!("refs/heads/{branch}"))?;
     let settings = |branch: &str| [("default_branch", branch.to_owned())];
-    if context.edited(&subject, EventKind::RepositoryEdited, settings(&repository.default_branch), settings(branch)) {
+    if context.edited(
+        &subject,
+        EventKind::RepositoryEdited,
+        settings(&repository.default_branch),
+        settings(branch),
+    ) {
         (repository.default_branch, repository.revision) = (branch.to_owned(), context.index);
         context.tables.put(&repository)?;
         protection::protect(context, name, branch)?;
@@ -132,7 +166,11 @@ fn set_default_branch<T: Tables>(
     Ok(subject)
 }
 
-fn move_ref<T: Tables>(context: &mut Context<'_, T>, repository: &RepositoryName, update: &RefUpdate) -> Result<(), RuleError> {
+fn move_ref<T: Tables>(
+    context: &mut Context<'_, T>,
+    repository: &RepositoryName,
+    update: &RefUpdate,
+) -> Result<(), RuleError> {
     check_ref_name(&update.name)?;
     let subject = Subject::Repository(repository.clone());
     let ref_key = key(repository.as_str()).then(update.name.as_str());
@@ -146,11 +184,19 @@ fn move_ref<T: Tables>(context: &mut Context<'_, T>, repository: &RepositoryName
             check_no_folder(context, repository, &update.name)?;
             let (name, commit) = (update.name.clone(), commit.clone());
             let (moved_at, moved_by) = (context.at, context.principal.clone());
-            context.tables.put(&Ref { repository: repository.clone(), name, commit, moved_at, moved_by })?;
+            context.tables.put(&Ref {
+                repository: repository.clone(),
+                name,
+                commit,
+                moved_at,
+                moved_by,
+            })?;
         }
         None => context.tables.delete::<Ref>(&ref_key)?,
     }
-    let text = |commit: &Option<crate::repository::CommitId>| commit.as_ref().map_or(String::new(), ToString::to_string);
+    let text = |commit: &Option<crate::repository::CommitId>| {
+        commit.as_ref().map_or(String::new(), ToString::to_string)
+    };
     context
         .event(subject, EventKind::RepositoryRefMoved)
         .moved(text(&update.old), text(&update.new))
@@ -158,28 +204,40 @@ fn move_ref<T: Tables>(context: &mut Context<'_, T>, repository: &RepositoryName
     Ok(())
 }
 
-/// Returns the number of refs after `updates`. Refuses a push that creates refs beyond [`REFS_MAX`], since a server reads all refs to
-/// update its cache, and a rename moves them in one command.
+/// Returns the number of refs after `updates`. Refuses a push that creates refs beyond
+/// [`REFS_MAX`], since a server reads all refs to update its cache, and a rename moves them in one
+/// command.
 fn count_refs(repository: &Repository, updates: &[RefUpdate]) -> Result<u32, RuleError> {
     // Each update is compared with its ref, so these are the refs that are created and deleted.
-    let count = |is: fn(&RefUpdate) -> bool| updates.iter().filter(|update| is(update)).count() as u32;
+    let count =
+        |is: fn(&RefUpdate) -> bool| updates.iter().filter(|update| is(update)).count() as u32;
     let new = count(|update| update.old.is_none() && update.new.is_some());
     let gone = count(|update| update.old.is_some() && update.new.is_none());
     let there = repository.ref_count;
     if new > 0 && there + new > REFS_MAX {
         let name = &repository.name;
-        let why = format!("{name} has {there} refs and may have {REFS_MAX}: delete branches that were merged, then push again");
+        let why = format!(
+            "{name} has {there} refs and may have {REFS_MAX}: delete branches that were merged, then push again"
+        );
         return Err(invalid("ref", why));
     }
     Ok((there + new).saturating_sub(gone))
 }
 
-/// Refuses a ref that has the name of a folder of refs, or whose folder has the name of a ref: git keeps refs as files.
-fn check_no_folder<T: Tables>(context: &Context<'_, T>, repository: &RepositoryName, name: &str) -> Result<(), RuleError> {
+/// Refuses a ref that has the name of a folder of refs, or whose folder has the name of a ref: git
+/// keeps refs as files.
+fn check_no_folder<T: Tables>(
+    context: &Context<'_, T>,
+    repository: &RepositoryName,
+    name: &str,
+) -> Result<(), RuleError> {
     let of_repository = key(repository.as_str());
     for (slash, _) in name.match_indices('/') {
         if context.tables.get::<Ref>(&of_repository.clone().then(&name[..slash]))?.is_some() {
-            return Err(invalid("ref", format!("`{name}` cannot be while there is a ref `{}`", &name[..slash])));
+            return Err(invalid(
+                "ref",
+                format!("`{name}` cannot be while there is a ref `{}`", &name[..slash]),
+            ));
         }
     }
     let folder = format!("{name}/");
@@ -192,24 +250,32 @@ fn check_no_folder<T: Tables>(context: &Context<'_, T>, repository: &RepositoryN
     }
 }
 
-/// Whether a ref's name, full or short, has 1 to [`REF_NAME_BYTES_MAX`] bytes and no character that git forbids.
+/// Whether a ref's name, full or short, has 1 to [`REF_NAME_BYTES_MAX`] bytes and no character that
+/// git forbids.
 pub(crate) fn is_harmless_ref(name: &str) -> bool {
-    let harmless = |c: char| !c.is_control() && !matches!(c, ' ' | '~' | '^' | ':' | '?' | '*' | '[' | '\\');
+    let harmless =
+        |c: char| !c.is_control() && !matches!(c, ' ' | '~' | '^' | ':' | '?' | '*' | '[' | '\\');
     (1..=REF_NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(harmless)
 }
 
 /// Refuses what would protect no branch, such as a ref's full name.
 pub(crate) fn check_pattern(pattern: &str) -> Result<(), RuleError> {
-    let example = pattern.strip_suffix('*').map_or_else(|| pattern.to_owned(), |start| format!("{start}x"));
+    let example =
+        pattern.strip_suffix('*').map_or_else(|| pattern.to_owned(), |start| format!("{start}x"));
     if pattern.starts_with("refs/") || check_ref_name(&format!("refs/heads/{example}")).is_err() {
-        return Err(invalid("branch", "write a name such as `main`, or the beginning of names and `*`, such as `release/*`"));
+        return Err(invalid(
+            "branch",
+            "write a name such as `main`, or the beginning of names and `*`, such as `release/*`",
+        ));
     }
     Ok(())
 }
 
 /// Refuses names by the rules of `git check-ref-format` that matter for keys and command lines.
 fn check_ref_name(name: &str) -> Result<(), RuleError> {
-    let parts_are_good = name.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock"));
+    let parts_are_good = name
+        .split('/')
+        .all(|part| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock"));
     let good = name.starts_with("refs/")
         && name.matches('/').count() >= 2
         && is_harmless_ref(name)
@@ -217,5 +283,9 @@ fn check_ref_name(name: &str) -> Result<(), RuleError> {
         && !name.contains("..")
         && !name.contains("@{")
         && !name.ends_with('.');
-    if good { Ok(()) } else { Err(invalid("ref", format!("`{name}` is not a ref's full name, such as `refs/heads/main`"))) }
+    if good {
+        Ok(())
+    } else {
+        Err(invalid("ref", format!("`{name}` is not a ref's full name, such as `refs/heads/main`")))
+    }
 }

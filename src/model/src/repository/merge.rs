@@ -1,4 +1,5 @@
-//! Which bundles of a repository become one: a server that lost its copy takes in all of them, and each costs it a run of git.
+//! Which bundles of a repository become one: a server that lost its copy takes in all of them, and
+//! each costs it a run of git.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,8 @@ const MERGE_BEYOND: usize = 64;
 /// The most bundles that one command replaces.
 pub(crate) const MERGED_MAX: usize = 4096;
 
-/// Names some bundles of a repository that follow each other. Names nothing any more once one of them was merged with others.
+/// Names some bundles of a repository that follow each other. Names nothing any more once one of
+/// them was merged with others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundleRange {
     /// Number of the first one.
@@ -26,13 +28,18 @@ impl BundleRange {
     /// The range of `bundles`, which are in their order; `None` where there are none.
     pub fn of(bundles: &[Bundle]) -> Option<Self> {
         let digests: Vec<u8> = bundles.iter().flat_map(|bundle| bundle.digest.0).collect();
-        Some(Self { first: bundles.first()?.number, last: bundles.last()?.number, digests: Digest::of(&digests) })
+        Some(Self {
+            first: bundles.first()?.number,
+            last: bundles.last()?.number,
+            digests: Digest::of(&digests),
+        })
     }
 }
 
-/// Returns the bundles that one in their place should replace; `None` while that is not worth it. `bundles` are all of a repository, in order.
-/// A bundle is written anew only with later ones that have at least half its size, so the bytes written stay in proportion to the bytes pushed,
-/// and those that are left alone are few: each is more than twice as large as all after it.
+/// Returns the bundles that one in their place should replace; `None` while that is not worth it.
+/// `bundles` are all of a repository, in order. A bundle is written anew only with later ones that
+/// have at least half its size, so the bytes written stay in proportion to the bytes pushed, and
+/// those that are left alone are few: each is more than twice as large as all after it.
 pub fn bundles_to_merge(bundles: &[Bundle]) -> Option<&[Bundle]> {
     let (mut first, mut later_bytes) = (bundles.len(), 0);
     for (at, bundle) in bundles.iter().enumerate().rev() {
@@ -52,20 +59,33 @@ mod tests {
     use crate::units::ByteSize;
 
     fn bundle(number: u64, size: u64) -> Bundle {
-        Bundle { repository: "shop".parse().unwrap(), number, digest: Digest([0; 32]), size: ByteSize(size) }
+        Bundle {
+            repository: "shop".parse().unwrap(),
+            number,
+            digest: Digest([0; 32]),
+            size: ByteSize(size),
+        }
     }
 
     #[test]
     fn bundles_are_merged_when_they_are_many_and_large_ones_only_with_as_much() {
         let merged = |count: u64, first: u64| {
-            let bundles: Vec<Bundle> = (0..count).map(|number| bundle(number, if number == 0 { first } else { 10 })).collect();
-            bundles_to_merge(&bundles).and_then(BundleRange::of).map(|range| (range.first, range.last))
+            let bundles: Vec<Bundle> = (0..count)
+                .map(|number| bundle(number, if number == 0 { first } else { 10 }))
+                .collect();
+            bundles_to_merge(&bundles)
+                .and_then(BundleRange::of)
+                .map(|range| (range.first, range.last))
         };
         assert_eq!(merged(0, 0), None);
         assert_eq!(merged(64, 10), None);
         assert_eq!(merged(65, 1_280), Some((0, 64)));
         assert_eq!(merged(65, 1_300), None);
-        assert_eq!(merged(66, 1_400), Some((1, 65)), "the first is large and would be written again");
+        assert_eq!(
+            merged(66, 1_400),
+            Some((1, 65)),
+            "the first is large and would be written again"
+        );
         assert_eq!(merged(9_000, 10), Some((0, 4_095)), "the others next time");
     }
 

@@ -1,4 +1,5 @@
-//! Protected branches: a push may create them and add commits, and neither rewrite nor delete them. Knows nothing of commits' ancestry.
+//! Protected branches: a push may create them and add commits, and neither rewrite nor delete them.
+//! Knows nothing of commits' ancestry.
 
 use crate::{
     apply::context::{Context, invalid},
@@ -16,9 +17,17 @@ const PROTECTED_MAX: usize = 100;
 /// Refuses an update that rewrites or deletes a protected branch.
 pub(super) fn check(repository: &Repository, update: &RefUpdate) -> Result<(), Rejection> {
     let loses_commits = update.old.is_some() && (update.new.is_none() || update.is_forced);
-    let Some(branch) = update.name.strip_prefix("refs/heads/").filter(|_| loses_commits) else { return Ok(()) };
-    let Some(pattern) = repository.protected.iter().find(|pattern| covers(pattern, branch)) else { return Ok(()) };
-    Err(Rejection::ProtectedBranch { repository: repository.name.clone(), branch: branch.to_owned(), pattern: pattern.clone() })
+    let Some(branch) = update.name.strip_prefix("refs/heads/").filter(|_| loses_commits) else {
+        return Ok(());
+    };
+    let Some(pattern) = repository.protected.iter().find(|pattern| covers(pattern, branch)) else {
+        return Ok(());
+    };
+    Err(Rejection::ProtectedBranch {
+        repository: repository.name.clone(),
+        branch: branch.to_owned(),
+        pattern: pattern.clone(),
+    })
 }
 
 /// Protects the branches of a pattern. Protecting them again changes nothing.
@@ -33,16 +42,21 @@ pub(super) fn protect<T: Tables>(
         if repository.protected.len() > PROTECTED_MAX {
             return Err(invalid(
                 "branch",
-                format!("at most {PROTECTED_MAX} can be protected; use a pattern such as `release/*`"),
+                format!(
+                    "at most {PROTECTED_MAX} can be protected; use a pattern such as `release/*`"
+                ),
             ));
         }
         context.tables.put(&repository)?;
-        context.event(subject.clone(), EventKind::RepositoryBranchProtected).data(DataKey::Ref, format!("refs/heads/{pattern}"));
+        context
+            .event(subject.clone(), EventKind::RepositoryBranchProtected)
+            .data(DataKey::Ref, format!("refs/heads/{pattern}"));
     }
     Ok(subject)
 }
 
-/// Removes a pattern. One that is not there is refused: another may protect the same branch, and would go on doing so.
+/// Removes a pattern. One that is not there is refused: another may protect the same branch, and
+/// would go on doing so.
 pub(super) fn unprotect<T: Tables>(
     context: &mut Context<'_, T>,
     name: &RepositoryName,
@@ -53,10 +67,14 @@ pub(super) fn unprotect<T: Tables>(
     if !repository.protected.remove(pattern) {
         return Err(invalid(
             "branch",
-            format!("it is none of the protected names and patterns that `swell repo show {name}` lists"),
+            format!(
+                "it is none of the protected names and patterns that `swell repo show {name}` lists"
+            ),
         ));
     }
     context.tables.put(&repository)?;
-    context.event(subject.clone(), EventKind::RepositoryBranchUnprotected).data(DataKey::Ref, format!("refs/heads/{pattern}"));
+    context
+        .event(subject.clone(), EventKind::RepositoryBranchUnprotected)
+        .data(DataKey::Ref, format!("refs/heads/{pattern}"));
     Ok(subject)
 }

@@ -1,4 +1,5 @@
-//! Renames and removes hosted repositories, each in one command: their refs are limited, and their bundles are merged.
+//! Renames and removes hosted repositories, each in one command: their refs are limited, and their
+//! bundles are merged.
 
 use crate::{
     apply::context::Context,
@@ -12,7 +13,10 @@ use crate::{
 };
 
 /// Rejects a name that a repository has, or whose cache may still have the objects of a former one.
-pub(super) fn check_free<T: ReadTables>(tables: &T, name: &RepositoryName) -> Result<(), RuleError> {
+pub(super) fn check_free<T: ReadTables>(
+    tables: &T,
+    name: &RepositoryName,
+) -> Result<(), RuleError> {
     let subject = Subject::Repository(name.clone());
     if tables.get::<Repository>(&key(name.as_str()))?.is_some() {
         return Err(Rejection::Exists(subject).into());
@@ -28,17 +32,27 @@ pub(super) fn rename<T: Tables>(
     check_free(context.tables, to)?;
     let (repository, refs, bundles) = take(context, name)?;
     context.tables.put(&Repository { name: to.clone(), revision: context.index, ..repository })?;
-    refs.into_iter().try_for_each(|kept| context.tables.put(&Ref { repository: to.clone(), ..kept }))?;
-    bundles.into_iter().try_for_each(|kept| context.tables.put(&Bundle { repository: to.clone(), ..kept }))?;
+    refs.into_iter()
+        .try_for_each(|kept| context.tables.put(&Ref { repository: to.clone(), ..kept }))?;
+    bundles
+        .into_iter()
+        .try_for_each(|kept| context.tables.put(&Bundle { repository: to.clone(), ..kept }))?;
     for pipeline in Pipeline::of_repository(context.tables, name)? {
-        context.tables.put(&Pipeline { source: Source::Hosted(to.clone()), revision: context.index, ..pipeline })?;
+        context.tables.put(&Pipeline {
+            source: Source::Hosted(to.clone()),
+            revision: context.index,
+            ..pipeline
+        })?;
     }
     let subject = Subject::Repository(to.clone());
     context.event(subject.clone(), EventKind::RepositoryRenamed).moved(name, to);
     Ok(subject)
 }
 
-pub(super) fn remove<T: Tables>(context: &mut Context<'_, T>, name: &RepositoryName) -> Result<Subject, RuleError> {
+pub(super) fn remove<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &RepositoryName,
+) -> Result<Subject, RuleError> {
     take(context, name)?;
     let subject = Subject::Repository(name.clone());
     context.event(subject.clone(), EventKind::RepositoryRemoved);
@@ -56,7 +70,10 @@ fn take<T: Tables>(
     Ok((repository, take_all(context.tables, name)?, take_all(context.tables, name)?))
 }
 
-fn take_all<R: Record, T: Tables>(tables: &mut T, name: &RepositoryName) -> Result<Vec<R>, TablesError> {
+fn take_all<R: Record, T: Tables>(
+    tables: &mut T,
+    name: &RepositoryName,
+) -> Result<Vec<R>, TablesError> {
     let all: Vec<R> = tables.scan(&Scan::prefix(key(name.as_str())), SCAN_RECORDS_MAX)?;
     all.iter().try_for_each(|record| tables.delete::<R>(&record.key()))?;
     Ok(all)

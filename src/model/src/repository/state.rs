@@ -1,4 +1,5 @@
-//! Records of hosted repositories. Refs and bundles are state; the bare repositories on the servers are caches of them.
+//! Records of hosted repositories. Refs and bundles are state; the bare repositories on the servers
+//! are caches of them.
 
 use std::sync::Arc;
 use std::{collections::BTreeSet, fmt, str::FromStr};
@@ -39,7 +40,10 @@ impl FromStr for CommitId {
         if hexadecimal && matches!(text.len(), 40 | 64) {
             return Ok(Self(text.to_owned()));
         }
-        Err(IdError { text: text.to_owned(), expected: "a commit: all 40 hexadecimal digits of its name" })
+        Err(IdError {
+            text: text.to_owned(),
+            expected: "a commit: all 40 hexadecimal digits of its name",
+        })
     }
 }
 
@@ -62,7 +66,8 @@ pub struct Repository {
     pub name: RepositoryName,
     /// The branch that `HEAD` names.
     pub default_branch: String,
-    /// Branches that no push may rewrite or delete: short names, or beginnings of names followed by `*`.
+    /// Branches that no push may rewrite or delete: short names, or beginnings of names followed by
+    /// `*`.
     pub protected: BTreeSet<String>,
     /// The number of the next bundle.
     pub next_bundle: u64,
@@ -110,7 +115,8 @@ impl Record for Ref {
     }
 }
 
-/// A git bundle in the content store. The bundles of a repository, fetched in order, give all of its objects.
+/// A git bundle in the content store. The bundles of a repository, fetched in order, give all of
+/// its objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bundle {
     pub repository: RepositoryName,
@@ -142,7 +148,8 @@ pub struct RefUpdate {
     pub old: Option<CommitId>,
     /// Commit to which the ref moves. None deletes it.
     pub new: Option<CommitId>,
-    /// Whether a branch moves to a commit that does not descend from `old`, as the server that has the objects found.
+    /// Whether a branch moves to a commit that does not descend from `old`, as the server that has
+    /// the objects found.
     pub is_forced: bool,
 }
 

@@ -12,16 +12,17 @@ use crate::{
     fleet::chunk::{TargetChunk, chunk_numbers, chunks_of},
     ids::RolloutId,
     rollout::{
-        EndReason, FailedTarget, PreviousAssignments, RollbackReason, RolloutByPipeline, RolloutEvidence, RolloutHead,
-        RolloutPlan, RolloutPlanTargets, RolloutPlanWave, RolloutState, RolloutTargets, TargetSets, Verdict, VerdictRecord,
-        WaveStatus,
+        EndReason, FailedTarget, PreviousAssignments, RollbackReason, RolloutByPipeline,
+        RolloutEvidence, RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutPlanWave,
+        RolloutState, RolloutTargets, TargetSets, Verdict, VerdictRecord, WaveStatus,
         plan::{Plan, PlannedWave, Step},
         record::{PlacedChunks, put_head_and_chunks, targets_key},
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
 };
 
-/// A rollout with its plan, targets and verdicts, as the rules use it and the archive keeps it. State keeps it in several records.
+/// A rollout with its plan, targets and verdicts, as the rules use it and the archive keeps it.
+/// State keeps it in several records.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Rollout {
     pub head: RolloutHead,
@@ -62,10 +63,12 @@ impl Rollout {
         }
     }
 
-    /// The targets of the present wave among the environment's `members`: those planned for it, and those that earlier waves left out. Were
-    /// these left to the end, they would all change at once, and unjudged.
+    /// The targets of the present wave among the environment's `members`: those planned for it, and
+    /// those that earlier waves left out. Were these left to the end, they would all change at
+    /// once, and unjudged.
     pub fn wave_targets(&self, members: &RoaringBitmap) -> RoaringBitmap {
-        let (passed, left) = self.plan.waves.split_at(self.plan.waves.len().min(self.wave as usize));
+        let (passed, left) =
+            self.plan.waves.split_at(self.plan.waves.len().min(self.wave as usize));
         let passed = passed.iter().fold(RoaringBitmap::new(), |all, wave| all | &wave.targets);
         let mut targets = passed & &self.sets.left_out;
         targets |= &self.sets.late;
@@ -75,15 +78,18 @@ impl Rollout {
         targets & members
     }
 
-    /// The most failed targets, of this wave and the earlier ones, with which the present wave passes.
+    /// The most failed targets, of this wave and the earlier ones, with which the present wave
+    /// passes.
     pub fn max_failures(&self) -> u64 {
         self.plan.waves.get(self.wave as usize).map_or(0, |wave| u64::from(wave.max_failures))
     }
 
-    /// The targets to revert when it goes back: those that it changed, those that the rollout which it preempted had changed, and those
-    /// that were at risk when it began.
+    /// The targets to revert when it goes back: those that it changed, those that the rollout which
+    /// it preempted had changed, and those that were at risk when it began.
     pub fn touched(&self) -> RoaringBitmap {
-        self.before.iter().fold(&self.sets.changed | &self.sets.disturbed, |all, (_, targets)| all | targets)
+        self.before
+            .iter()
+            .fold(&self.sets.changed | &self.sets.disturbed, |all, (_, targets)| all | targets)
     }
 
     /// Whether it, or the rollout that it preempted, changed a target.
@@ -91,13 +97,14 @@ impl Rollout {
         !self.sets.changed.is_empty() || self.before.iter().any(|(_, targets)| !targets.is_empty())
     }
 
-    /// `targets` without those that were down before, whose failures are not the release's. On a first deploy every target was down before,
-    /// so all of them count.
+    /// `targets` without those that were down before, whose failures are not the release's. On a
+    /// first deploy every target was down before, so all of them count.
     pub fn without_down_before(&self, targets: RoaringBitmap) -> RoaringBitmap {
         if self.stable.is_some() { targets - &self.sets.down_before } else { targets }
     }
 
-    /// The targets that missed the rollback's deadline and are still not back on the stable release.
+    /// The targets that missed the rollback's deadline and are still not back on the stable
+    /// release.
     pub fn given_up(&self) -> RoaringBitmap {
         let mut given_up = self.sets.given_up.clone();
         if self.is_rollback_late() {
@@ -106,12 +113,14 @@ impl Rollout {
         given_up - &self.sets.restored
     }
 
-    /// Whether it rolls back, and its last step has missed its deadline by the time that state records.
+    /// Whether it rolls back, and its last step has missed its deadline by the time that state
+    /// records.
     pub(crate) fn is_rollback_late(&self) -> bool {
         self.state == RolloutState::RollingBack && self.elapsed > self.settings.rollback_deadline
     }
 
-    /// Whether a failing verdict is the reason why it goes back or has ended. One that a person overrode is not.
+    /// Whether a failing verdict is the reason why it goes back or has ended. One that a person
+    /// overrode is not.
     pub fn has_failed_a_gate(&self) -> bool {
         matches!(self.rollback_reason, Some(RollbackReason::Verdict { .. }))
             || matches!(self.end_reason, Some(EndReason::Verdict { .. }))
@@ -120,10 +129,14 @@ impl Rollout {
     /// Progress of the wave `number`, counted from 0.
     pub fn wave_status(&self, number: u32) -> WaveStatus {
         let last = self.verdicts.iter().rfind(|record| record.wave == number);
-        // An irreversible release goes on after a failing verdict once a person ends the pause that it was in since.
-        let has_stopped =
-            |record: &VerdictRecord| !self.state.is_forward() || self.paused.as_ref().is_some_and(|pause| pause.at <= record.at);
-        let failed = last.is_some_and(|record| record.verdict == Verdict::Fail && has_stopped(record));
+        // An irreversible release goes on after a failing verdict once a person ends the pause that
+        // it was in since.
+        let has_stopped = |record: &VerdictRecord| {
+            !self.state.is_forward()
+                || self.paused.as_ref().is_some_and(|pause| pause.at <= record.at)
+        };
+        let failed =
+            last.is_some_and(|record| record.verdict == Verdict::Fail && has_stopped(record));
         match self.state {
             _ if failed => WaveStatus::Failed,
             RolloutState::Deployed => WaveStatus::Passed,
@@ -164,12 +177,19 @@ impl Rollout {
             return Ok(rollout);
         }
         let scan = Scan::prefix(key(rollout.id.0));
-        Ok(rollout.with_targets(&tables.scan(&scan, SCAN_RECORDS_MAX)?, &tables.scan(&scan, SCAN_RECORDS_MAX)?))
+        Ok(rollout.with_targets(
+            &tables.scan(&scan, SCAN_RECORDS_MAX)?,
+            &tables.scan(&scan, SCAN_RECORDS_MAX)?,
+        ))
     }
 
-    /// The same with only the targets of `chunks` in its plan and sets. Until it is stored, only the sets of these chunks may
-    /// change: not its plan, nor `before`.
-    pub(crate) fn with_chunks<T: ReadTables>(tables: &T, head: RolloutHead, chunks: &BTreeSet<u32>) -> Result<Self, TablesError> {
+    /// The same with only the targets of `chunks` in its plan and sets. Until it is stored, only
+    /// the sets of these chunks may change: not its plan, nor `before`.
+    pub(crate) fn with_chunks<T: ReadTables>(
+        tables: &T,
+        head: RolloutHead,
+        chunks: &BTreeSet<u32>,
+    ) -> Result<Self, TablesError> {
         let (mut plans, mut sets) = (Vec::new(), Vec::new());
         for chunk in chunks {
             let key = targets_key(head.id, *chunk);
@@ -180,15 +200,27 @@ impl Rollout {
     }
 
     fn with_targets(mut self, plans: &[RolloutPlanTargets], sets: &[RolloutTargets]) -> Self {
-        self.before = self.before_releases.iter().map(|release| (release.clone(), RoaringBitmap::new())).collect();
+        self.before = self
+            .before_releases
+            .iter()
+            .map(|release| (release.clone(), RoaringBitmap::new()))
+            .collect();
         for record in plans {
             let place = |chunks: &PlacedChunks, targets: &mut dyn FnMut(usize, RoaringBitmap)| {
-                chunks.iter().for_each(|(at, chunk)| targets(*at as usize, chunk.bitmap(record.chunk)));
+                chunks
+                    .iter()
+                    .for_each(|(at, chunk)| targets(*at as usize, chunk.bitmap(record.chunk)));
             };
             let Self { plan, before, .. } = &mut self;
-            place(&record.waves, &mut |at, targets| plan.waves.get_mut(at).into_iter().for_each(|wave| wave.targets |= &targets));
-            place(&record.zones, &mut |at, targets| plan.zones.get_mut(at).into_iter().for_each(|zone| *zone |= &targets));
-            place(&record.before, &mut |at, targets| before.get_mut(at).into_iter().for_each(|(_, all)| *all |= &targets));
+            place(&record.waves, &mut |at, targets| {
+                plan.waves.get_mut(at).into_iter().for_each(|wave| wave.targets |= &targets)
+            });
+            place(&record.zones, &mut |at, targets| {
+                plan.zones.get_mut(at).into_iter().for_each(|zone| *zone |= &targets)
+            });
+            place(&record.before, &mut |at, targets| {
+                before.get_mut(at).into_iter().for_each(|(_, all)| *all |= &targets)
+            });
         }
         for record in sets {
             record.sets.add_to(record.chunk, &mut self.sets);
@@ -196,11 +228,15 @@ impl Rollout {
         self
     }
 
-    /// Like [`Self::with_head`], with empty waves and sets, for lists: three records, however many targets it has.
+    /// Like [`Self::with_head`], with empty waves and sets, for lists: three records, however many
+    /// targets it has.
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn without_targets<T: ReadTables>(tables: &T, head: RolloutHead) -> Result<Self, TablesError> {
+    pub fn without_targets<T: ReadTables>(
+        tables: &T,
+        head: RolloutHead,
+    ) -> Result<Self, TablesError> {
         let mut rollout = Self::new(head);
         if !rollout.has_plan() {
             return Ok(rollout);
@@ -215,11 +251,16 @@ impl Rollout {
         Ok(rollout)
     }
 
-    /// Writes the head, and the records that differ from `stored`, the rollout as it was read. None for a new one.
+    /// Writes the head, and the records that differ from `stored`, the rollout as it was read. None
+    /// for a new one.
     ///
     /// # Errors
     /// When state cannot be written.
-    pub fn store<T: Tables>(mut self, tables: &mut T, stored: Option<&Self>) -> Result<(), TablesError> {
+    pub fn store<T: Tables>(
+        mut self,
+        tables: &mut T,
+        stored: Option<&Self>,
+    ) -> Result<(), TablesError> {
         let id = self.id;
         if stored.is_none() {
             let RolloutHead { pipeline, environment, .. } = self.head.clone();
@@ -229,12 +270,17 @@ impl Rollout {
         let stored = stored.unwrap_or(&nothing);
         self.head.counts = stored.counts.updated(&stored.sets, &self.sets);
         self.head.failures_kept = self.failures.len() as u32;
-        self.head.before_releases = self.before.iter().map(|(release, _)| release.clone()).collect();
+        self.head.before_releases =
+            self.before.iter().map(|(release, _)| release.clone()).collect();
         let (before, stored_before) = (united(&self.before), united(&stored.before));
         let mut moved = self.sets.moved(&stored.sets);
         moved.extend(chunk_numbers(&(&before ^ &stored_before)));
-        let record =
-            |chunk| RolloutTargets { rollout: id, chunk, sets: self.sets.chunk(chunk), before: TargetChunk::of(&before, chunk) };
+        let record = |chunk| RolloutTargets {
+            rollout: id,
+            chunk,
+            sets: self.sets.chunk(chunk),
+            before: TargetChunk::of(&before, chunk),
+        };
         put_head_and_chunks(tables, self.head, &Vec::from_iter(moved.into_iter().map(record)))?;
         if stored.plan != self.plan || stored.before != self.before {
             tables.put(&outline(id, &self.plan))?;
@@ -243,7 +289,11 @@ impl Rollout {
             }
         }
         if stored.verdicts != self.verdicts || stored.failures != self.failures {
-            tables.put(&RolloutEvidence { rollout: id, verdicts: self.verdicts, failures: self.failures })?;
+            tables.put(&RolloutEvidence {
+                rollout: id,
+                verdicts: self.verdicts,
+                failures: self.failures,
+            })?;
         }
         Ok(())
     }
@@ -288,9 +338,15 @@ fn planned(outline: RolloutPlan) -> Plan {
 }
 
 /// The records of a plan's targets, by chunk.
-fn plan_targets(rollout: RolloutId, plan: &Plan, before: &PreviousAssignments) -> BTreeMap<u32, RolloutPlanTargets> {
+fn plan_targets(
+    rollout: RolloutId,
+    plan: &Plan,
+    before: &PreviousAssignments,
+) -> BTreeMap<u32, RolloutPlanTargets> {
     let mut records: BTreeMap<u32, RolloutPlanTargets> = BTreeMap::new();
-    let mut place = |at: usize, targets: &RoaringBitmap, of: fn(&mut RolloutPlanTargets) -> &mut PlacedChunks| {
+    let mut place = |at: usize,
+                     targets: &RoaringBitmap,
+                     of: fn(&mut RolloutPlanTargets) -> &mut PlacedChunks| {
         for (number, chunk) in chunks_of(targets) {
             let record = records.entry(number).or_insert_with(|| RolloutPlanTargets {
                 rollout,
@@ -302,8 +358,17 @@ fn plan_targets(rollout: RolloutId, plan: &Plan, before: &PreviousAssignments) -
             of(record).push((at as u32, chunk));
         }
     };
-    plan.waves.iter().enumerate().for_each(|(at, wave)| place(at, &wave.targets, |record| &mut record.waves));
-    plan.zones.iter().enumerate().for_each(|(at, zone)| place(at, zone, |record| &mut record.zones));
-    before.iter().enumerate().for_each(|(at, (_, targets))| place(at, targets, |record| &mut record.before));
+    plan.waves
+        .iter()
+        .enumerate()
+        .for_each(|(at, wave)| place(at, &wave.targets, |record| &mut record.waves));
+    plan.zones
+        .iter()
+        .enumerate()
+        .for_each(|(at, zone)| place(at, zone, |record| &mut record.zones));
+    before
+        .iter()
+        .enumerate()
+        .for_each(|(at, (_, targets))| place(at, targets, |record| &mut record.before));
     records
 }

@@ -12,7 +12,10 @@ pub use super::split::Beside;
 use crate::{
     cluster::Cluster,
     digest::Digest,
-    fleet::{Environment, PortLeases, Target, TargetInfo, chunk::chunk_of, members, observation::AssignedBy},
+    fleet::{
+        Environment, PortLeases, Target, TargetInfo, chunk::chunk_of, members,
+        observation::AssignedBy,
+    },
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, ServiceName, TargetName},
     image::Image,
     pipeline_file::{Port, Service},
@@ -23,7 +26,9 @@ use crate::{
 };
 
 /// Age of a desired state. An agent refuses one that is older than what it follows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct StateVersion {
     /// Grows with each restore or recovery of the cluster.
     pub cluster: u64,
@@ -44,14 +49,15 @@ pub struct DesiredTarget {
     pub target: TargetName,
     /// The release of each pipeline. Pipelines that are not listed should not run.
     pub deployments: BTreeMap<PipelineName, DesiredRelease>,
-    /// The steps of open rollouts that assigned the releases, also where nothing should run. Reports of the agent name them.
+    /// The steps of open rollouts that assigned the releases, also where nothing should run.
+    /// Reports of the agent name them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub assigned_by: BTreeMap<PipelineName, AssignedBy>,
 }
 
 impl DesiredTarget {
-    /// Hash of the desired state without its state version and the steps that assigned it. Computed from the releases' hashes, so that a server
-    /// hashes a release once for all of its targets.
+    /// Hash of the desired state without its state version and the steps that assigned it. Computed
+    /// from the releases' hashes, so that a server hashes a release once for all of its targets.
     pub fn hash(&self) -> Digest {
         let mut hasher = DesiredHasher::for_pipelines(self.deployments.len());
         for (pipeline, release) in &self.deployments {
@@ -66,7 +72,8 @@ impl DesiredTarget {
 pub struct DesiredChange {
     /// Without the releases of `unchanged`.
     pub desired: DesiredTarget,
-    /// Pipelines whose releases are as in the session's message before, or as in the state that the agent followed when the session began.
+    /// Pipelines whose releases are as in the session's message before, or as in the state that the
+    /// agent followed when the session began.
     pub unchanged: BTreeSet<PipelineName>,
     /// [`DesiredTarget::hash`] of the whole.
     pub hash: Digest,
@@ -94,13 +101,16 @@ impl DesiredHasher {
         Self(Vec::with_capacity(count.saturating_mul(96)))
     }
 
-    /// Adds the next pipeline, in the pipelines' order: its release's [`DesiredRelease::shared_hash`] and its ports on the target. Returns the
-    /// bytes that stand for it.
+    /// Adds the next pipeline, in the pipelines' order: its release's
+    /// [`DesiredRelease::shared_hash`] and its ports on the target. Returns the bytes that stand
+    /// for it.
     pub fn add<'p>(
         &mut self,
         pipeline: &PipelineName,
         release: &Digest,
-        ports: impl IntoIterator<Item = (&'p ServiceName, &'p PortName, impl ExactSizeIterator<Item = u16>)>,
+        ports: impl IntoIterator<
+            Item = (&'p ServiceName, &'p PortName, impl ExactSizeIterator<Item = u16>),
+        >,
     ) -> &[u8] {
         let start = self.0.len();
         self.text(pipeline.as_str());
@@ -142,7 +152,8 @@ pub struct DesiredRelease {
     /// Digest of the manifest, which lists the archive's pieces and their hashes.
     pub manifest: Digest,
     pub services: BTreeMap<ServiceName, DesiredService>,
-    /// The earlier release that keeps running beside this one, so that gateways can split traffic between the two.
+    /// The earlier release that keeps running beside this one, so that gateways can split traffic
+    /// between the two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beside: Option<Beside>,
     /// The targets of the services that have a number of `instances`.
@@ -158,7 +169,8 @@ impl DesiredRelease {
     pub fn new(environment: &EnvironmentName, release: &Release, artifact: &Artifact) -> Self {
         let mut services = BTreeMap::new();
         for (name, settings) in &release.file.service {
-            let settings = Service { env: release.file.env_of(name, environment), ..settings.clone() };
+            let settings =
+                Service { env: release.file.env_of(name, environment), ..settings.clone() };
             services.insert(name.clone(), DesiredService { settings, ports: BTreeMap::new() });
         }
         Self {
@@ -185,11 +197,16 @@ impl DesiredRelease {
         }
     }
 
-    /// The release with only those services that `target` runs, and without what [`Self::as_in`] says of other targets.
+    /// The release with only those services that `target` runs, and without what [`Self::as_in`]
+    /// says of other targets.
     pub fn for_target(&self, target: &TargetInfo) -> Self {
         let runs = |name: &ServiceName, service: &Service| match service.instances {
-            Some(_) => self.chosen.iter().any(|chosen| chosen.is_for(name, service) && chosen.targets.contains(&target.name)),
-            None => service.select.iter().all(|(label, value)| target.labels.get(label) == Some(value)),
+            Some(_) => self.chosen.iter().any(|chosen| {
+                chosen.is_for(name, service) && chosen.targets.contains(&target.name)
+            }),
+            None => {
+                service.select.iter().all(|(label, value)| target.labels.get(label) == Some(value))
+            }
         };
         let mut release = Self { chosen: Vec::new(), is_healing: false, ..self.clone() };
         release.services.retain(|name, service| runs(name, &service.settings));
@@ -201,7 +218,8 @@ impl DesiredRelease {
         self.services.values().filter_map(|service| service.settings.pinned.as_deref())
     }
 
-    /// Hash of everything that is the same on every target: SHA-256 of the release without ports, as MessagePack.
+    /// Hash of everything that is the same on every target: SHA-256 of the release without ports,
+    /// as MessagePack.
     pub fn shared_hash(&self) -> Digest {
         let mut shared = self.clone();
         shared.services.values_mut().for_each(|service| service.ports.clear());
@@ -210,19 +228,27 @@ impl DesiredRelease {
     }
 
     /// The ports of the target, in the order of services and port names.
-    fn ports(&self) -> impl Iterator<Item = (&ServiceName, &PortName, impl ExactSizeIterator<Item = u16>)> {
+    fn ports(
+        &self,
+    ) -> impl Iterator<Item = (&ServiceName, &PortName, impl ExactSizeIterator<Item = u16>)> {
         self.services.iter().flat_map(|(service, desired)| {
-            desired.ports.iter().map(move |(port, numbers)| (service, port, numbers.iter().copied()))
+            desired
+                .ports
+                .iter()
+                .map(move |(port, numbers)| (service, port, numbers.iter().copied()))
         })
     }
 
-    /// The ports of the release on a target, in the order of services and port names. `leased` returns the pair that the target leases for an
-    /// `auto` port.
+    /// The ports of the release on a target, in the order of services and port names. `leased`
+    /// returns the pair that the target leases for an `auto` port.
     pub fn ports_with<'r>(
         &'r self,
         leased: impl Fn(&'r ServiceName, &'r PortName) -> Option<[u16; 2]>,
-    ) -> impl Iterator<Item = (&'r ServiceName, &'r PortName, impl ExactSizeIterator<Item = u16>)> {
-        let ports = self.services.iter().flat_map(|(name, service)| service.settings.ports.iter().map(move |port| (name, port)));
+    ) -> impl Iterator<Item = (&'r ServiceName, &'r PortName, impl ExactSizeIterator<Item = u16>)>
+    {
+        let ports = self.services.iter().flat_map(|(name, service)| {
+            service.settings.ports.iter().map(move |port| (name, port))
+        });
         ports.map(move |(service, (port, kind))| {
             let (numbers, count) = match kind {
                 Port::Fixed(number) => ([*number; 2], 1),
@@ -233,7 +259,10 @@ impl DesiredRelease {
     }
 
     /// The release with the ports of a target: see [`DesiredRelease::ports_with`].
-    pub fn with_ports<'r>(&'r self, leased: impl Fn(&'r ServiceName, &'r PortName) -> Option<[u16; 2]>) -> Self {
+    pub fn with_ports<'r>(
+        &'r self,
+        leased: impl Fn(&'r ServiceName, &'r PortName) -> Option<[u16; 2]>,
+    ) -> Self {
         let mut release = self.clone();
         for (service, port, numbers) in self.ports_with(leased) {
             if let Some(service) = release.services.get_mut(service) {
@@ -249,13 +278,23 @@ impl DesiredRelease {
 pub struct DesiredService {
     /// Settings of the service. Variables of the environment override its own.
     pub settings: Service,
-    /// Numbers of each port: one for a fixed port, two for an `auto` port, of which an instance takes the free one.
+    /// Numbers of each port: one for a fixed port, two for an `auto` port, of which an instance
+    /// takes the free one.
     pub ports: BTreeMap<PortName, Vec<u16>>,
 }
 
-/// The release of `deployment` that `target` should run, given the rollout at work there. None where nothing should run.
-pub fn assigned_release(deployment: &Deployment, rollout: Option<&Rollout>, target: u32) -> Option<ReleaseId> {
-    let retained = deployment.retained.iter().find(|(_, targets)| targets.contains(target)).map(|(release, _)| release);
+/// The release of `deployment` that `target` should run, given the rollout at work there. None
+/// where nothing should run.
+pub fn assigned_release(
+    deployment: &Deployment,
+    rollout: Option<&Rollout>,
+    target: u32,
+) -> Option<ReleaseId> {
+    let retained = deployment
+        .retained
+        .iter()
+        .find(|(_, targets)| targets.contains(target))
+        .map(|(release, _)| release);
     let Some(rollout) = rollout else { return retained.unwrap_or(&deployment.stable).clone() };
     if rollout.sets.reverted.contains(target) {
         return deployment.stable.clone();
@@ -263,25 +302,45 @@ pub fn assigned_release(deployment: &Deployment, rollout: Option<&Rollout>, targ
     if rollout.sets.changed.contains(target) {
         return Some(rollout.release.clone());
     }
-    let before = || rollout.before.iter().find(|(_, targets)| targets.contains(target)).map(|(release, _)| release);
+    let before = || {
+        rollout
+            .before
+            .iter()
+            .find(|(_, targets)| targets.contains(target))
+            .map(|(release, _)| release)
+    };
     retained.or_else(before).unwrap_or(&deployment.stable).clone()
 }
 
-/// The release that `target` is assigned, and those that it is to follow: the stable one, and that of a rollout that goes forward, even if its
-/// plan does not have the target. A rollout goes without a target that is cordoned or left out, which may be for lack of ports.
-pub(crate) fn possible_releases(deployment: &Deployment, rollout: Option<&Rollout>, target: &Target) -> BTreeSet<ReleaseId> {
+/// The release that `target` is assigned, and those that it is to follow: the stable one, and that
+/// of a rollout that goes forward, even if its plan does not have the target. A rollout goes
+/// without a target that is cordoned or left out, which may be for lack of ports.
+pub(crate) fn possible_releases(
+    deployment: &Deployment,
+    rollout: Option<&Rollout>,
+    target: &Target,
+) -> BTreeSet<ReleaseId> {
     let index = target.index;
     let is_retained = deployment.retained.iter().any(|(_, targets)| targets.contains(index));
-    let stable = deployment.stable.clone().filter(|_| !is_retained || deployment.stragglers.contains(index));
+    let stable =
+        deployment.stable.clone().filter(|_| !is_retained || deployment.stragglers.contains(index));
     let next = rollout
-        .filter(|rollout| rollout.state.is_forward() && target.cordoned.is_none() && !rollout.sets.left_out.contains(index))
+        .filter(|rollout| {
+            rollout.state.is_forward()
+                && target.cordoned.is_none()
+                && !rollout.sets.left_out.contains(index)
+        })
         .map(|rollout| rollout.release.clone());
     [assigned_release(deployment, rollout, index), stable, next].into_iter().flatten().collect()
 }
 
-/// The step of the open `rollout` that assigned `target` its release, or without one the restart that has reached it. None where neither
-/// has touched it.
-pub fn assigned_by(deployment: &Deployment, rollout: Option<&Rollout>, target: u32) -> Option<AssignedBy> {
+/// The step of the open `rollout` that assigned `target` its release, or without one the restart
+/// that has reached it. None where neither has touched it.
+pub fn assigned_by(
+    deployment: &Deployment,
+    rollout: Option<&Rollout>,
+    target: u32,
+) -> Option<AssignedBy> {
     let Some(rollout) = rollout else {
         let restart = deployment.open_restart()?;
         return restart.batch.contains(target).then_some(AssignedBy::Restart(restart.number));
@@ -292,7 +351,8 @@ pub fn assigned_by(deployment: &Deployment, rollout: Option<&Rollout>, target: u
     if rollout.sets.changed.contains(target) {
         return Some(AssignedBy::Change(rollout.id));
     }
-    (rollout.purpose == Purpose::Rollback && rollout.sets.disturbed.contains(target)).then_some(AssignedBy::TakeOver(rollout.id))
+    (rollout.purpose == Purpose::Rollback && rollout.sets.disturbed.contains(target))
+        .then_some(AssignedBy::TakeOver(rollout.id))
 }
 
 /// Groups `members` by their [`assigned_release`]. Targets that should run nothing are left out.
@@ -314,7 +374,9 @@ pub fn assigned_sets(
         assign(deployment.stable.as_ref(), &rollout.sets.reverted);
         assign(Some(&rollout.release), &rollout.sets.changed);
     }
-    for (release, targets) in deployment.retained.iter().chain(rollout.iter().flat_map(|rollout| &rollout.before)) {
+    for (release, targets) in
+        deployment.retained.iter().chain(rollout.iter().flat_map(|rollout| &rollout.before))
+    {
         assign(release.as_ref(), targets);
     }
     assign(deployment.stable.as_ref(), members);
@@ -322,7 +384,11 @@ pub fn assigned_sets(
 }
 
 /// Desired state of `target`, as of the log index `applied`.
-pub fn desired<T: ReadTables>(tables: &T, target: &Target, applied: u64) -> Result<DesiredTarget, TablesError> {
+pub fn desired<T: ReadTables>(
+    tables: &T,
+    target: &Target,
+    applied: u64,
+) -> Result<DesiredTarget, TablesError> {
     DesiredReader::new(tables, applied)?.of(target)
 }
 
@@ -357,9 +423,12 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
 
     /// Desired state of `target`.
     pub fn of(&mut self, target: &Target) -> Result<DesiredTarget, TablesError> {
-        let leases: Vec<PortLeases> = self.tables.scan(&Scan::prefix(key(chunk_of(target.index))), SCAN_RECORDS_MAX)?;
+        let leases: Vec<PortLeases> =
+            self.tables.scan(&Scan::prefix(key(chunk_of(target.index))), SCAN_RECORDS_MAX)?;
         let (mut deployments, mut steps) = (BTreeMap::new(), BTreeMap::new());
-        for place in self.environments.iter_mut().filter(|place| place.members.contains(target.index)) {
+        for place in
+            self.environments.iter_mut().filter(|place| place.members.contains(target.index))
+        {
             let name = &place.environment;
             let there = match &mut place.deployments {
                 Some(there) => there,
@@ -369,7 +438,9 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                 if let Some(step) = assigned_by(deployment, rollout.as_ref(), target.index) {
                     steps.entry(deployment.pipeline.clone()).or_insert(step);
                 }
-                let Some(id) = assigned_release(deployment, rollout.as_ref(), target.index) else { continue };
+                let Some(id) = assigned_release(deployment, rollout.as_ref(), target.index) else {
+                    continue;
+                };
                 let release = match self.releases.entry((name.clone(), id)) {
                     Entry::Occupied(kept) => kept.into_mut(),
                     Entry::Vacant(new) => {
@@ -380,15 +451,23 @@ impl<'t, T: ReadTables> DesiredReader<'t, T> {
                 if let Some(release) = release {
                     let pipeline = &deployment.pipeline;
                     let leased = |service: &ServiceName, port: &PortName| {
-                        let is_this =
-                            |kept: &&PortLeases| (&kept.pipeline, &kept.service, &kept.port) == (pipeline, service, port);
+                        let is_this = |kept: &&PortLeases| {
+                            (&kept.pipeline, &kept.service, &kept.port) == (pipeline, service, port)
+                        };
                         leases.iter().find(is_this)?.pair(target.index)
                     };
-                    deployments.entry(pipeline.clone()).or_insert_with(|| release.with_ports(leased));
+                    deployments
+                        .entry(pipeline.clone())
+                        .or_insert_with(|| release.with_ports(leased));
                 }
             }
         }
-        Ok(DesiredTarget { state_version: self.state_version, target: target.info.name.clone(), deployments, assigned_by: steps })
+        Ok(DesiredTarget {
+            state_version: self.state_version,
+            target: target.info.name.clone(),
+            deployments,
+            assigned_by: steps,
+        })
     }
 }
 
@@ -396,7 +475,8 @@ fn deployments_in<T: ReadTables>(
     tables: &T,
     environment: &EnvironmentName,
 ) -> Result<Vec<(Deployment, Option<Rollout>)>, TablesError> {
-    let deployments: Vec<Deployment> = tables.scan(&Scan::prefix(key(environment.as_str())), SCAN_RECORDS_MAX)?;
+    let deployments: Vec<Deployment> =
+        tables.scan(&Scan::prefix(key(environment.as_str())), SCAN_RECORDS_MAX)?;
     let with_rollout = |deployment: Deployment| {
         let rollout = deployment.rollout.map(|id| Rollout::load(tables, id)).transpose()?.flatten();
         Ok((deployment, rollout))
@@ -410,6 +490,8 @@ fn desired_release<T: ReadTables>(
     id: &ReleaseId,
 ) -> Result<Option<DesiredRelease>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(None) };
-    let Some(artifact) = tables.get::<Artifact>(&key(release.artifact.hex().as_str()))? else { return Ok(None) };
+    let Some(artifact) = tables.get::<Artifact>(&key(release.artifact.hex().as_str()))? else {
+        return Ok(None);
+    };
     Ok(Some(DesiredRelease::new(environment, &release, &artifact)))
 }

@@ -1,12 +1,13 @@
-//! The limit on targets that a rollout makes unavailable at once: invariant 4. `decide` and `apply` share this computation; the simulation
-//! has its own.
+//! The limit on targets that a rollout makes unavailable at once: invariant 4. `decide` and `apply`
+//! share this computation; the simulation has its own.
 //!
-//! A target is *at risk* when it has no healthy instance because of a rollout, or when its healthy instance may stop at any moment. It stays
-//! so when another rollout takes the place of that one, or when it goes back. A target that did not serve before it was touched is at risk
-//! only after it has once been healthy.
+//! A target is *at risk* when it has no healthy instance because of a rollout, or when its healthy
+//! instance may stop at any moment. It stays so when another rollout takes the place of that one,
+//! or when it goes back. A target that did not serve before it was touched is at risk only after it
+//! has once been healthy.
 //!
-//! Changing a target that does not serve, or that is at risk already, needs no budget, since that takes nothing away. While it is at risk it
-//! uses up budget: fewer of the others may stop.
+//! Changing a target that does not serve, or that is at risk already, needs no budget, since that
+//! takes nothing away. While it is at risk it uses up budget: fewer of the others may stop.
 
 use roaring::RoaringBitmap;
 
@@ -18,8 +19,9 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// The environment's `members` that are at risk because of this rollout or of the one that it preempted. Targets that cannot be changed do not
-/// count, so that they do not hold up the others. In a rollback, lost targets and those that missed the deadline do not count either.
+/// The environment's `members` that are at risk because of this rollout or of the one that it
+/// preempted. Targets that cannot be changed do not count, so that they do not hold up the others.
+/// In a rollback, lost targets and those that missed the deadline do not count either.
 pub fn at_risk(rollout: &Rollout, members: &RoaringBitmap, lost: &RoaringBitmap) -> RoaringBitmap {
     let sets = &rollout.sets;
     let excused = match rollout.state {
@@ -32,12 +34,15 @@ pub fn at_risk(rollout: &Rollout, members: &RoaringBitmap, lost: &RoaringBitmap)
 /// The `members` that are at risk, with those that this rollout could not change.
 fn all_at_risk(rollout: &Rollout, members: &RoaringBitmap) -> RoaringBitmap {
     let touched = rollout.touched();
-    (&(&touched & members) - &answering(rollout, &touched)) - &(&rollout.sets.down_before | &rollout.given_up())
+    (&(&touched & members) - &answering(rollout, &touched))
+        - &(&rollout.sets.down_before | &rollout.given_up())
 }
 
-/// The `members` that stay disturbed when `next` takes the place of `open`. Where `next` stops instances, those are the targets at risk, which
-/// may all be changed at once; those that missed the deadline of a rollback count again, since they may still stop. Otherwise they are all
-/// that have not been healthy since they were changed, so that a later failure does not count as an earlier one.
+/// The `members` that stay disturbed when `next` takes the place of `open`. Where `next` stops
+/// instances, those are the targets at risk, which may all be changed at once; those that missed
+/// the deadline of a rollback count again, since they may still stop. Otherwise they are all that
+/// have not been healthy since they were changed, so that a later failure does not count as an
+/// earlier one.
 pub fn left_behind(open: &Rollout, next: &Rollout, members: &RoaringBitmap) -> RoaringBitmap {
     let touched = open.touched();
     let settled = match (is_stepwise(next), open.settings.in_place) {
@@ -49,9 +54,15 @@ pub fn left_behind(open: &Rollout, next: &Rollout, members: &RoaringBitmap) -> R
     (&(&touched & members) - &settled) - &(&open.sets.down_before | &given_up)
 }
 
-/// The `members` at risk that this rollout left out and that can be changed again. They count as the others do.
-pub fn returned<T: ReadTables>(tables: &T, rollout: &Rollout, members: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
-    let mut returned = (&all_at_risk(rollout, members) & &rollout.sets.left_out) - &rollout.sets.changed;
+/// The `members` at risk that this rollout left out and that can be changed again. They count as
+/// the others do.
+pub fn returned<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    members: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
+    let mut returned =
+        (&all_at_risk(rollout, members) & &rollout.sets.left_out) - &rollout.sets.changed;
     if returned.is_empty() {
         return Ok(returned);
     }
@@ -80,8 +91,8 @@ fn healthy(rollout: &Rollout) -> RoaringBitmap {
     &(&sets.healthy - &sets.reverted) | &sets.restored
 }
 
-/// Whether targets are changed in batches. A rollback does so where an instance stops before its successor starts, and there is a release to
-/// go back to.
+/// Whether targets are changed in batches. A rollback does so where an instance stops before its
+/// successor starts, and there is a release to go back to.
 pub fn is_stepwise(rollout: &Rollout) -> bool {
     match rollout.state {
         RolloutState::RollingBack => rollout.settings.in_place && rollout.stable.is_some(),
@@ -105,11 +116,16 @@ pub fn zones_of(rollout: &Rollout, targets: &RoaringBitmap) -> Vec<RoaringBitmap
     zones.chain([unknown]).filter(|zone| !zone.is_empty()).collect()
 }
 
-/// The limit that is exceeded once `at_risk` are at risk, if any. `stopping` are the targets of the batch that served and were not at risk
-/// before it.
-pub fn violation(rollout: &Rollout, at_risk: &RoaringBitmap, stopping: &RoaringBitmap) -> Option<AvailabilityViolation> {
+/// The limit that is exceeded once `at_risk` are at risk, if any. `stopping` are the targets of the
+/// batch that served and were not at risk before it.
+pub fn violation(
+    rollout: &Rollout,
+    at_risk: &RoaringBitmap,
+    stopping: &RoaringBitmap,
+) -> Option<AvailabilityViolation> {
     if !is_stepwise(rollout) || stopping.is_disjoint(at_risk) {
-        // None of these targets adds to it: repairing goes on even where more is unavailable than allowed.
+        // None of these targets adds to it: repairing goes on even where more is unavailable than
+        // allowed.
         return None;
     }
     let max = u64::from(max_unavailable(rollout));
@@ -142,7 +158,8 @@ mod tests {
         (rollout, world.members())
     }
 
-    /// A rollback in which no target is restored yet: 1 and 2 were down before, 2 and 3 missed the deadline, 4 was at risk from the start.
+    /// A rollback in which no target is restored yet: 1 and 2 were down before, 2 and 3 missed the
+    /// deadline, 4 was at risk from the start.
     fn rolling_back() -> (Rollout, RoaringBitmap) {
         let sets = TargetSets {
             changed: (0..4).collect(),
@@ -157,7 +174,8 @@ mod tests {
 
     #[test]
     fn target_that_was_at_risk_from_the_start_stays_so_when_it_is_changed() {
-        let sets = TargetSets { disturbed: [0, 1].into(), changed: [0].into(), ..TargetSets::default() };
+        let sets =
+            TargetSets { disturbed: [0, 1].into(), changed: [0].into(), ..TargetSets::default() };
         let (rollout, members) = in_place(RolloutState::Deploying, sets);
         assert_eq!(Vec::from_iter(at_risk(&rollout, &members, &RoaringBitmap::new())), [0, 1]);
     }

@@ -9,8 +9,8 @@ use crate::{
     pipeline_file::Service,
 };
 
-/// The targets that were chosen for a service with these settings. Two releases that differ in them have one each, so that the old
-/// instances run until their targets change.
+/// The targets that were chosen for a service with these settings. Two releases that differ in them
+/// have one each, so that the old instances run until their targets change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChosenTargets {
     pub service: ServiceName,
@@ -23,6 +23,7 @@ pub struct ChosenTargets {
 impl ChosenTargets {
     /// Whether it is the choice for `settings` of the service `name`.
     pub fn is_for(&self, name: &ServiceName, settings: &Service) -> bool {
-        (&self.service, &self.select, Some(self.instances)) == (name, &settings.select, settings.instances)
+        (&self.service, &self.select, Some(self.instances))
+            == (name, &settings.select, settings.instances)
     }
 }

@@ -9,7 +9,10 @@ use crate::{
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
-pub(crate) fn deployments_in<T: ReadTables>(tables: &T, environment: &EnvironmentName) -> Result<Vec<Deployment>, TablesError> {
+pub(crate) fn deployments_in<T: ReadTables>(
+    tables: &T,
+    environment: &EnvironmentName,
+) -> Result<Vec<Deployment>, TablesError> {
     tables.scan(&Scan::prefix(key(environment.as_str())), SCAN_RECORDS_MAX)
 }
 
@@ -17,13 +20,23 @@ pub(crate) fn deployments_in<T: ReadTables>(tables: &T, environment: &Environmen
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn deployments_of<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Vec<Deployment>, TablesError> {
-    let places: Vec<DeploymentByPipeline> = tables.scan(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?;
-    places.iter().filter_map(|place| tables.get(&deployment_key(&place.environment, pipeline)).transpose()).collect()
+pub fn deployments_of<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Vec<Deployment>, TablesError> {
+    let places: Vec<DeploymentByPipeline> =
+        tables.scan(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?;
+    places
+        .iter()
+        .filter_map(|place| tables.get(&deployment_key(&place.environment, pipeline)).transpose())
+        .collect()
 }
 
 /// The members of all environments that run `pipeline`.
-pub(crate) fn deployed_targets<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<RoaringBitmap, TablesError> {
+pub(crate) fn deployed_targets<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<RoaringBitmap, TablesError> {
     let mut targets = RoaringBitmap::new();
     for deployment in deployments_of(tables, pipeline)?.into_iter().filter(Deployment::is_in_use) {
         targets |= members(tables, &deployment.environment)?;

@@ -1,4 +1,5 @@
-//! A pipeline in an environment: its stable release, its open rollouts, and the releases that it can go back to.
+//! A pipeline in an environment: its stable release, its open rollouts, and the releases that it
+//! can go back to.
 
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use crate::{
     protection::Statement,
     release::Uses,
     rollout::{
-        PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead, RolloutState, Split,
-        chosen::ChosenTargets, split::Beside,
+        PreviousAssignments, Purpose, Restart, RestartState, RollbackReason, RolloutHead,
+        RolloutState, Split, chosen::ChosenTargets, split::Beside,
     },
     tables::{Key, ReadTables, Record, Table, TablesError, key},
     units::Timestamp,
@@ -32,7 +33,8 @@ pub struct PastRollout {
     pub at: Timestamp,
 }
 
-/// A release that was rolled back in an environment and may not be deployed there until a person clears it.
+/// A release that was rolled back in an environment and may not be deployed there until a person
+/// clears it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quarantined {
     pub release: ReleaseId,
@@ -53,20 +55,22 @@ pub struct Deployment {
     pub rollout: Option<RolloutId>,
     /// The rollout that follows it.
     pub next: Option<RolloutId>,
-    /// The rollback that waits for its plan. The rollout at work does not go on meanwhile, and ends when the rollback begins.
+    /// The rollback that waits for its plan. The rollout at work does not go on meanwhile, and ends
+    /// when the rollback begins.
     #[serde(default)]
     pub rollback: Option<RolloutId>,
     /// Ended rollouts, newest first.
     pub history: Vec<PastRollout>,
     pub quarantined: Vec<Quarantined>,
-    /// Targets that do not follow the stable release: cordoned ones until they are uncordoned, and those that a failed rollback had changed
-    /// until a later rollout is deployed.
+    /// Targets that do not follow the stable release: cordoned ones until they are uncordoned, and
+    /// those that a failed rollback had changed until a later rollout is deployed.
     #[serde(default)]
     pub retained: PreviousAssignments,
     /// Of `retained`: follow the stable release in steps. See [`crate::rollout::stragglers`].
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     pub stragglers: RoaringBitmap,
-    /// Stragglers that were assigned the stable release and were not healthy on it at the last step.
+    /// Stragglers that were assigned the stable release and were not healthy on it at the last
+    /// step.
     #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
     pub catching_up: RoaringBitmap,
     /// The restart that is under way, or else the last one.
@@ -75,7 +79,8 @@ pub struct Deployment {
     /// The targets of the services that have a number of `instances`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub chosen: Vec<ChosenTargets>,
-    /// How traffic is divided while two releases run side by side. Without it, every serving instance gets traffic.
+    /// How traffic is divided while two releases run side by side. Without it, every serving
+    /// instance gets traffic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split: Option<Split>,
     /// Set while too many of its users' requests fail.
@@ -90,10 +95,13 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// The release to go back to from `from`: the last one deployed that is neither `from` nor quarantined.
+    /// The release to go back to from `from`: the last one deployed that is neither `from` nor
+    /// quarantined.
     pub fn former(&self, from: Option<&ReleaseId>) -> Option<&ReleaseId> {
         let is_good = |past: &&PastRollout| {
-            past.end == RolloutState::Deployed && Some(&past.release) != from && !self.is_quarantined(&past.release)
+            past.end == RolloutState::Deployed
+                && Some(&past.release) != from
+                && !self.is_quarantined(&past.release)
         };
         self.history.iter().find(is_good).map(|past| &past.release)
     }
@@ -101,7 +109,10 @@ impl Deployment {
     /// Whether `release` is the stable one, or was by the history.
     pub fn has_run(&self, release: &ReleaseId) -> bool {
         self.stable.as_ref() == Some(release)
-            || self.history.iter().any(|past| past.end == RolloutState::Deployed && past.release == *release)
+            || self
+                .history
+                .iter()
+                .any(|past| past.end == RolloutState::Deployed && past.release == *release)
     }
 
     /// Whether `release` may not be deployed here until a person clears it.
@@ -109,9 +120,12 @@ impl Deployment {
         self.quarantined.iter().any(|quarantined| quarantined.release == *release)
     }
 
-    /// The quarantine of the stable release, which a rollback is leaving or has failed to leave. Stragglers do not follow that release.
+    /// The quarantine of the stable release, which a rollback is leaving or has failed to leave.
+    /// Stragglers do not follow that release.
     pub fn quarantine_of_stable(&self) -> Option<&Quarantined> {
-        self.quarantined.iter().find(|quarantined| Some(&quarantined.release) == self.stable.as_ref())
+        self.quarantined
+            .iter()
+            .find(|quarantined| Some(&quarantined.release) == self.stable.as_ref())
     }
 }
 
@@ -119,28 +133,40 @@ impl Deployment {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn running_rollback<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Option<RolloutHead>, TablesError> {
+pub fn running_rollback<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Option<RolloutHead>, TablesError> {
     let id = deployment.rollback.or(deployment.rollout);
     let head: Option<RolloutHead> = id.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
-    Ok(head.filter(|head| head.purpose == Purpose::Rollback && head.state != RolloutState::RollingBack))
+    Ok(head.filter(|head| {
+        head.purpose == Purpose::Rollback && head.state != RolloutState::RollingBack
+    }))
 }
 
-/// The release that a rollback leads to where nobody names one: the last good one before the present. While a rollback is under way it is that
-/// one's, so that two people who ask for the same do not go back twice.
+/// The release that a rollback leads to where nobody names one: the last good one before the
+/// present. While a rollback is under way it is that one's, so that two people who ask for the same
+/// do not go back twice.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn default_goal<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Option<ReleaseId>, TablesError> {
+pub fn default_goal<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<Option<ReleaseId>, TablesError> {
     if let Some(rollback) = running_rollback(tables, deployment)? {
         return Ok(Some(rollback.release));
     }
-    let at_work: Option<RolloutHead> = deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
+    let at_work: Option<RolloutHead> =
+        deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
     // An aborted rollback goes back to the stable release.
-    let deployed = at_work.filter(|rollout| rollout.purpose == Purpose::Deploy).map(|rollout| rollout.release);
+    let deployed =
+        at_work.filter(|rollout| rollout.purpose == Purpose::Deploy).map(|rollout| rollout.release);
     Ok(deployment.former(deployed.as_ref().or(deployment.stable.as_ref())).cloned())
 }
 
-/// The newest release after `goal` that is marked irreversible and was tried in this deployment. Going to `goal` does not undo its effects.
+/// The newest release after `goal` that is marked irreversible and was tried in this deployment.
+/// Going to `goal` does not undo its effects.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -149,10 +175,13 @@ pub fn irreversible_since<T: ReadTables>(
     deployment: &Deployment,
     goal: &ReleaseId,
 ) -> Result<Option<ReleaseId>, TablesError> {
-    let ended = deployment.history.iter().filter(|past| past.release > *goal).map(|past| past.rollout);
+    let ended =
+        deployment.history.iter().filter(|past| past.release > *goal).map(|past| past.rollout);
     for id in deployment.rollout.into_iter().chain(ended) {
         let head: Option<RolloutHead> = tables.get(&key(id.0))?;
-        if let Some(head) = head.filter(|head| head.settings.irreversible && head.has_tried_release() && head.release > *goal) {
+        if let Some(head) = head.filter(|head| {
+            head.settings.irreversible && head.has_tried_release() && head.release > *goal
+        }) {
             return Ok(Some(head.release));
         }
     }
@@ -191,17 +220,20 @@ impl Deployment {
         [self.rollout, self.next, self.rollback].into_iter().flatten()
     }
 
-    /// The rollout at work, else the rollback that waits to begin. Stragglers take no step meanwhile.
+    /// The rollout at work, else the rollback that waits to begin. Stragglers take no step
+    /// meanwhile.
     pub fn running_rollout(&self) -> Option<RolloutId> {
         self.rollout.or(self.rollback)
     }
 
-    /// Whether stragglers must stay as they are: a rollout takes them along, or the release that they would follow is quarantined.
+    /// Whether stragglers must stay as they are: a rollout takes them along, or the release that
+    /// they would follow is quarantined.
     pub fn holds_stragglers(&self) -> bool {
         self.running_rollout().is_some() || self.quarantine_of_stable().is_some()
     }
 
-    /// The restart that is under way. Deploys wait for its present batch; a rollback ends it at once.
+    /// The restart that is under way. Deploys wait for its present batch; a rollback ends it at
+    /// once.
     pub fn open_restart(&self) -> Option<&Restart> {
         self.restart.as_ref().filter(|restart| restart.state == RestartState::Restarting)
     }
@@ -221,16 +253,19 @@ impl Deployment {
         self.split.as_ref()?.beside(release)
     }
 
-    /// The split, if both of its releases still matter. One that was withdrawn before a rollback to a still older release only holds
-    /// traffic back from its new release, and its old one no longer runs.
+    /// The split, if both of its releases still matter. One that was withdrawn before a rollback to
+    /// a still older release only holds traffic back from its new release, and its old one no
+    /// longer runs.
     pub fn present_split(&self) -> Option<&Split> {
         let is_past = |split: &Split| {
-            split.phase == SplitPhase::Withdrawn && self.stable.as_ref().is_some_and(|stable| *stable < split.old)
+            split.phase == SplitPhase::Withdrawn
+                && self.stable.as_ref().is_some_and(|stable| *stable < split.old)
         };
         self.split.as_ref().filter(|split| !is_past(split))
     }
 
-    /// The time at which the release before the stable one is stopped. None unless it is being kept warm.
+    /// The time at which the release before the stable one is stopped. None unless it is being kept
+    /// warm.
     pub fn warm_until(&self) -> Option<Timestamp> {
         self.split.as_ref()?.warm_until()
     }
@@ -240,20 +275,24 @@ impl Deployment {
         self.stable.is_some() || self.rollout.is_some()
     }
 
-    /// The releases whose artifacts must stay: the stable one and the last [`FORMER_RELEASES_KEPT`] that were deployed and are not
-    /// quarantined.
+    /// The releases whose artifacts must stay: the stable one and the last [`FORMER_RELEASES_KEPT`]
+    /// that were deployed and are not quarantined.
     pub fn rollback_candidates(&self) -> Vec<&ReleaseId> {
         let mut kept: Vec<&ReleaseId> = self.stable.iter().collect();
         for past in self.history.iter().filter(|past| past.end == RolloutState::Deployed) {
             let may_run = !self.is_quarantined(&past.release);
-            if may_run && !kept.contains(&&past.release) && kept.len() < self.stable.iter().len() + FORMER_RELEASES_KEPT {
+            if may_run
+                && !kept.contains(&&past.release)
+                && kept.len() < self.stable.iter().len() + FORMER_RELEASES_KEPT
+            {
                 kept.push(&past.release);
             }
         }
         kept
     }
 
-    /// Adds an ended rollout to the history. Drops the oldest one that no rollback needs where there are more than [`HISTORY_MAX`].
+    /// Adds an ended rollout to the history. Drops the oldest one that no rollback needs where
+    /// there are more than [`HISTORY_MAX`].
     pub fn remember(&mut self, past: PastRollout) {
         self.history.insert(0, past);
         if self.history.len() <= HISTORY_MAX {
@@ -262,7 +301,9 @@ impl Deployment {
         let mut needed: Vec<ReleaseId> = self.rollback_candidates().into_iter().cloned().collect();
         let mut keep = Vec::with_capacity(self.history.len());
         for past in &self.history {
-            let place = needed.iter().position(|release| past.end == RolloutState::Deployed && *release == past.release);
+            let place = needed
+                .iter()
+                .position(|release| past.end == RolloutState::Deployed && *release == past.release);
             keep.push(place.map(|place| needed.swap_remove(place)).is_some());
         }
         if let Some(oldest) = keep.iter().rposition(|keep| !keep) {
@@ -270,14 +311,19 @@ impl Deployment {
         }
     }
 
-    /// Whether targets that missed a rollout are still to follow it, or those that follow are still to become healthy.
+    /// Whether targets that missed a rollout are still to follow it, or those that follow are still
+    /// to become healthy.
     pub fn is_catching_up(&self) -> bool {
         !self.stragglers.is_empty() || !self.catching_up.is_empty()
     }
 
     /// Lets `target` follow the stable release again, and returns whether it did not before.
     pub fn stop_retaining(&mut self, target: u32) -> bool {
-        let was_retained = self.retained.iter_mut().map(|(_, targets)| targets.remove(target)).fold(false, |any, was| any | was);
+        let was_retained = self
+            .retained
+            .iter_mut()
+            .map(|(_, targets)| targets.remove(target))
+            .fold(false, |any, was| any | was);
         self.retained.retain(|(_, targets)| !targets.is_empty());
         self.stragglers.remove(target);
         was_retained
@@ -312,7 +358,8 @@ impl Record for Deployment {
         let retained = self.retained.iter().filter_map(|(release, _)| release.as_ref());
         let needed = self.rollback_candidates().into_iter().chain(retained).cloned().collect();
         let quarantined = self.quarantined.iter().map(|kept| &kept.release);
-        let named = self.history.iter().map(|past| &past.release).chain(quarantined).cloned().collect();
+        let named =
+            self.history.iter().map(|past| &past.release).chain(quarantined).cloned().collect();
         Uses { needed, named, ended: None }
     }
 }

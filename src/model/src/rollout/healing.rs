@@ -1,6 +1,8 @@
-//! Decides which unhealthy instances are replaced without a person, and when. The replacing itself is a restart.
+//! Decides which unhealthy instances are replaced without a person, and when. The replacing itself
+//! is a restart.
 //!
-//! Servers decide this, and not each agent, because an outage of a database makes all instances fail their probes at once.
+//! Servers decide this, and not each agent, because an outage of a database makes all instances
+//! fail their probes at once.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +34,11 @@ pub fn next_round(deployment: &Deployment, now: Timestamp) -> Option<u32> {
     if deployment.open_rollouts().next().is_some() || deployment.open_restart().is_some() {
         return None;
     }
-    match deployment.restart.as_ref().filter(|last| last.healing_round > 0 && now.since(last.at) < CALM_AFTER) {
+    match deployment
+        .restart
+        .as_ref()
+        .filter(|last| last.healing_round > 0 && now.since(last.at) < CALM_AFTER)
+    {
         Some(last) => {
             let pause = PAUSE_MAX.min(Millis(PAUSE_FIRST.0 << (last.healing_round - 1).min(16)));
             (now.since(last.at) >= pause).then_some(last.healing_round.saturating_add(1))
@@ -41,8 +47,9 @@ pub fn next_round(deployment: &Deployment, now: Timestamp) -> Option<u32> {
     }
 }
 
-/// Chooses among the `overdue` targets: at most half of them and a tenth of the `members`, but at least one. They take turns from round
-/// to round, so that one which fails again and again keeps no other waiting.
+/// Chooses among the `overdue` targets: at most half of them and a tenth of the `members`, but at
+/// least one. They take turns from round to round, so that one which fails again and again keeps no
+/// other waiting.
 pub(crate) fn targets_of_round(round: u32, overdue: &RoaringBitmap, members: u64) -> RoaringBitmap {
     let size = (members / 10).min(overdue.len() / 2).max(1);
     let first = (u64::from(round - 1) * size).checked_rem(overdue.len()).unwrap_or(0);
@@ -54,7 +61,8 @@ pub(crate) fn targets_of_round(round: u32, overdue: &RoaringBitmap, members: u64
 pub struct UnhealthySince(BTreeMap<u32, Timestamp>);
 
 impl UnhealthySince {
-    /// Reads the reports of `members`, and returns the targets that have been unhealthy for their service's `restart_after`.
+    /// Reads the reports of `members`, and returns the targets that have been unhealthy for their
+    /// service's `restart_after`.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -66,21 +74,29 @@ impl UnhealthySince {
         now: Timestamp,
     ) -> Result<RoaringBitmap, TablesError> {
         let (before, mut overdue) = (std::mem::take(&mut self.0), RoaringBitmap::new());
-        let Some(stable) = deployment.stable.as_ref().filter(|_| deployment.rollout.is_none()) else { return Ok(overdue) };
+        let Some(stable) = deployment.stable.as_ref().filter(|_| deployment.rollout.is_none())
+        else {
+            return Ok(overdue);
+        };
         let unsettled = members - ObservedSets::of(tables, &deployment.pipeline, members)?.settled;
         let suspects = connected_of(tables, &unsettled)? - cordoned_of(tables, &unsettled)?;
-        let release: Option<Release> = if suspects.is_empty() { None } else { tables.get(&release_key(stable))? };
+        let release: Option<Release> =
+            if suspects.is_empty() { None } else { tables.get(&release_key(stable))? };
         let Some(release) = release else { return Ok(overdue) };
         for target in suspects.iter().take(READ_MAX) {
-            let Some(Observation { report, .. }) = tables.get(&observation_key(&deployment.pipeline, target))? else { continue };
+            let Some(Observation { report, .. }) =
+                tables.get(&observation_key(&deployment.pipeline, target))?
+            else {
+                continue;
+            };
             if report.progress != Progress::Unhealthy || report.release.as_ref() != Some(stable) {
                 continue;
             }
-            let since = *self.0.entry(target).or_insert(before.get(&target).copied().unwrap_or(now));
-            let failing = report
-                .instances
-                .iter()
-                .filter(|instance| instance.release == *stable && instance.state != InstanceState::Serving);
+            let since =
+                *self.0.entry(target).or_insert(before.get(&target).copied().unwrap_or(now));
+            let failing = report.instances.iter().filter(|instance| {
+                instance.release == *stable && instance.state != InstanceState::Serving
+            });
             let mut waits = failing
                 .filter_map(|instance| release.file.service.get(&instance.service))
                 .map(|service| service.health.restart_after);
@@ -102,7 +118,9 @@ mod tests {
 
     #[test]
     fn round_never_has_all_targets_and_they_take_turns() {
-        let of = |round, overdue: u32, members| Vec::from_iter(targets_of_round(round, &(0..overdue).collect(), members));
+        let of = |round, overdue: u32, members| {
+            Vec::from_iter(targets_of_round(round, &(0..overdue).collect(), members))
+        };
         assert_eq!(
             [of(1, 3, 3), of(2, 3, 3), of(4, 3, 3), of(1, 2, 20), of(2, 20, 20), of(1, 0, 5)],
             [&[0][..], &[1], &[0], &[0], &[2, 3], &[]]
@@ -113,13 +131,23 @@ mod tests {
     fn rounds_wait_longer_each_time_and_give_way_to_a_person() {
         let (mut world, file) = World::with_fleet(4, FILE);
         world.deployed(1, &file);
-        world.ok(EnvironmentAction::Heal { name: name("production"), pipeline: name("shop"), targets: [1, 2].into() });
+        world.ok(EnvironmentAction::Heal {
+            name: name("production"),
+            pipeline: name("shop"),
+            targets: [1, 2].into(),
+        });
         let mut deployment = world.deployment();
         let Some(restart) = deployment.restart.clone() else { panic!("no round began") };
-        assert_eq!((restart.waiting.len(), next_round(&deployment, Timestamp(u64::MAX))), (1, None));
+        assert_eq!(
+            (restart.waiting.len(), next_round(&deployment, Timestamp(u64::MAX))),
+            (1, None)
+        );
         let mut after = |healing_round, seconds| {
-            deployment.restart =
-                Some(crate::rollout::Restart { healing_round, state: crate::rollout::RestartState::Failed, ..restart.clone() });
+            deployment.restart = Some(crate::rollout::Restart {
+                healing_round,
+                state: crate::rollout::RestartState::Failed,
+                ..restart.clone()
+            });
             next_round(&deployment, restart.at.plus(Millis::from_secs(seconds)))
         };
         assert_eq!(
@@ -127,7 +155,12 @@ mod tests {
             [None, Some(2), None, Some(10), Some(1)]
         );
 
-        world.ok(EnvironmentAction::Restart { name: name("production"), pipeline: name("shop"), target: None, why: None });
+        world.ok(EnvironmentAction::Restart {
+            name: name("production"),
+            pipeline: name("shop"),
+            target: None,
+            why: None,
+        });
         assert!(world.deployment().requested_restart().is_some_and(|restart| restart.total == 4));
     }
 }

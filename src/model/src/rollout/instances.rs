@@ -1,5 +1,5 @@
-//! The addresses at which instances answer, by their targets' last reports: for HTTP gates and for service discovery. Knows nothing of
-//! routes.
+//! The addresses at which instances answer, by their targets' last reports: for HTTP gates and for
+//! service discovery. Knows nothing of routes.
 
 use std::net::SocketAddr;
 
@@ -17,7 +17,8 @@ use crate::{
 /// The most instances that an HTTP gate sends requests to.
 const CHECKED_MAX: usize = 20;
 
-/// The target `index` with those of its instances of `pipeline` in `environment` that pass their probes, warm ones included.
+/// The target `index` with those of its instances of `pipeline` in `environment` that pass their
+/// probes, warm ones included.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -26,13 +27,19 @@ pub fn answering_on<T: ReadTables>(
     (pipeline, environment): (&PipelineName, &EnvironmentName),
     index: u32,
 ) -> Result<Option<(Target, Vec<InstanceObserved>)>, TablesError> {
-    let Some(Observation { mut report, .. }) = tables.get(&observation_key(pipeline, index))? else { return Ok(None) };
+    let Some(Observation { mut report, .. }) = tables.get(&observation_key(pipeline, index))?
+    else {
+        return Ok(None);
+    };
     let answers = |state| matches!(state, InstanceState::Serving | InstanceState::Warm);
-    report.instances.retain(|instance| instance.environment == *environment && answers(instance.state));
+    report
+        .instances
+        .retain(|instance| instance.environment == *environment && answers(instance.state));
     Ok(tables.get::<Target>(&key(index))?.map(|target| (target, report.instances)))
 }
 
-/// The new instances of `service` that an HTTP gate checks: some of those of the present wave. `release` is the rollout's.
+/// The new instances of `service` that an HTTP gate checks: some of those of the present wave.
+/// `release` is the rollout's.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -45,15 +52,25 @@ pub fn checked<T: ReadTables>(
     let settings = release.file.service.get(service);
     let port = settings.and_then(|service| service.traffic_port());
     let mut healthy = rollout.sets.healthy.clone();
-    if let Some((settings, deployment)) = settings.zip(tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?) {
+    if let Some((settings, deployment)) =
+        settings.zip(tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?)
+    {
         healthy &= selection::targets_of(tables, &deployment, service, settings)?;
     }
     let of_wave = rollout.wave_targets(&healthy);
     let mut addresses = Vec::new();
     for index in if of_wave.is_empty() { &healthy } else { &of_wave }.iter().take(CHECKED_MAX) {
-        let Some((target, instances)) = answering_on(tables, (&rollout.pipeline, &rollout.environment), index)? else { continue };
-        let new = instances.iter().filter(|instance| instance.release == release.id && instance.service == *service);
-        addresses.extend(new.filter_map(|instance| Some(SocketAddr::new(target.info.address, *instance.ports.get(port?)?))));
+        let Some((target, instances)) =
+            answering_on(tables, (&rollout.pipeline, &rollout.environment), index)?
+        else {
+            continue;
+        };
+        let new = instances
+            .iter()
+            .filter(|instance| instance.release == release.id && instance.service == *service);
+        addresses.extend(new.filter_map(|instance| {
+            Some(SocketAddr::new(target.info.address, *instance.ports.get(port?)?))
+        }));
     }
     Ok(addresses)
 }

@@ -1,5 +1,6 @@
-//! The release that an environment ran at a past time, derived from the records of its rollouts. Exact between rollouts; during one it
-//! gives the wave. Knows nothing of where the records are stored.
+//! The release that an environment ran at a past time, derived from the records of its rollouts.
+//! Exact between rollouts; during one it gives the wave. Knows nothing of where the records are
+//! stored.
 
 use super::{Rollout, RolloutState};
 use crate::{
@@ -29,28 +30,49 @@ pub enum PlacementPhase {
     },
     /// The rollout had failed, so some targets ran another release.
     Mixed,
-    /// The pipeline was undeployed between the end of the rollout and the next one. Rollouts do not record when.
+    /// The pipeline was undeployed between the end of the rollout and the next one. Rollouts do not
+    /// record when.
     UndeployedLater,
 }
 
 /// Finds the placement at `at`. None if no rollout had begun by then.
 ///
-/// `rollouts` are of one pipeline and environment, in any order. They must include all that began after `at`, and the last one before.
-/// `present` is the stable release of today.
-pub fn placement_at(rollouts: &[Rollout], present: Option<&ReleaseId>, at: Timestamp) -> Option<Placement> {
+/// `rollouts` are of one pipeline and environment, in any order. They must include all that began
+/// after `at`, and the last one before. `present` is the stable release of today.
+pub fn placement_at(
+    rollouts: &[Rollout],
+    present: Option<&ReleaseId>,
+    at: Timestamp,
+) -> Option<Placement> {
     let order = |rollout: &&Rollout| (rollout.started_at, rollout.id);
-    let (before, after): (Vec<_>, Vec<_>) =
-        rollouts.iter().filter(|rollout| rollout.started_at.is_some()).partition(|rollout| rollout.started_at <= Some(at));
+    let (before, after): (Vec<_>, Vec<_>) = rollouts
+        .iter()
+        .filter(|rollout| rollout.started_at.is_some())
+        .partition(|rollout| rollout.started_at <= Some(at));
     let last = before.into_iter().max_by_key(order)?;
     let (release, phase) = if last.ended_at.is_none_or(|ended| ended > at) {
-        let wave = last.verdicts.iter().find(|verdict| verdict.at > at).map_or(last.wave, |verdict| verdict.wave) + 1;
+        let wave = last
+            .verdicts
+            .iter()
+            .find(|verdict| verdict.at > at)
+            .map_or(last.wave, |verdict| verdict.wave)
+            + 1;
         (
             last.stable.clone(),
-            PlacementPhase::Changing { to: last.release.clone(), wave, wave_count: last.plan.waves.len() as u32 },
+            PlacementPhase::Changing {
+                to: last.release.clone(),
+                wave,
+                wave_count: last.plan.waves.len() as u32,
+            },
         )
     } else {
-        let release = if last.state == RolloutState::Deployed { Some(last.release.clone()) } else { last.stable.clone() };
-        let later = after.into_iter().min_by_key(order).map_or(present, |next| next.stable.as_ref());
+        let release = if last.state == RolloutState::Deployed {
+            Some(last.release.clone())
+        } else {
+            last.stable.clone()
+        };
+        let later =
+            after.into_iter().min_by_key(order).map_or(present, |next| next.stable.as_ref());
         let phase = match last.state {
             RolloutState::Failed => PlacementPhase::Mixed,
             _ if release.is_some() && later.is_none() => PlacementPhase::UndeployedLater,

@@ -1,5 +1,5 @@
-//! Plans a rollout: its waves, how many targets may fail or be unavailable, and its least duration. The same input gives the same plan.
-//! Knows nothing of releases, agents or the present time.
+//! Plans a rollout: its waves, how many targets may fail or be unavailable, and its least duration.
+//! The same input gives the same plan. Knows nothing of releases, agents or the present time.
 
 pub mod allowed;
 mod batch;
@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 
 pub use super::state::Step;
 pub use batch::{BatchInput, next_batch};
-pub use timing::{Timing, batches, delivery_time, least_duration, least_rollback_duration, wave_deadline};
+pub use timing::{
+    Timing, batches, delivery_time, least_duration, least_rollback_duration, wave_deadline,
+};
 
 use crate::{
     digest::Digest,
@@ -32,7 +34,8 @@ pub struct PlanTarget {
     pub region: String,
     /// Zone within the region: the same name in two regions stands for two zones.
     pub zone: String,
-    /// Whether it runs the services that a canary is judged by, and all of its services have a healthy instance now.
+    /// Whether it runs the services that a canary is judged by, and all of its services have a
+    /// healthy instance now.
     pub serves_healthy: bool,
     /// Whether its agent is connected now.
     pub connected: bool,
@@ -41,14 +44,17 @@ pub struct PlanTarget {
 /// Targets and settings from which a plan is made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanInput {
-    /// Seed of the random order in which targets are taken. The release's number: each plan for a rollout has the same waves, also one
-    /// that is made before the rollout has a number, and the next release begins on other targets.
+    /// Seed of the random order in which targets are taken. The release's number: each plan for a
+    /// rollout has the same waves, also one that is made before the rollout has a number, and the
+    /// next release begins on other targets.
     pub rollout_seed: u64,
     /// All targets of the environment, in any order.
     pub targets: Vec<PlanTarget>,
-    /// Strategy of the rollout. Only a canary has several waves; the others change all targets in one.
+    /// Strategy of the rollout. Only a canary has several waves; the others change all targets in
+    /// one.
     pub strategy: Strategy,
-    /// A wave that the environment's policy puts before `waves`. It does not count towards [`WAVES_MAX`], which bounds the pipeline file.
+    /// A wave that the environment's policy puts before `waves`. It does not count towards
+    /// [`WAVES_MAX`], which bounds the pipeline file.
     pub policy_wave: Option<Amount>,
     /// Number or share of the targets that are changed when each wave has passed. The last is 100%.
     pub waves: Vec<Amount>,
@@ -60,7 +66,8 @@ pub struct PlanInput {
     pub spread_zone: bool,
     /// Whether one region goes through all its waves before the next begins.
     pub by_region: bool,
-    /// With `by_region`: names of regions in their order, in which a final `*` matches any rest. Other regions come last.
+    /// With `by_region`: names of regions in their order, in which a final `*` matches any rest.
+    /// Other regions come last.
     pub region_order: Vec<String>,
 }
 
@@ -68,7 +75,9 @@ impl PlanInput {
     /// The place of the first name in `region_order` that matches `region`.
     fn rank(&self, region: Option<&str>) -> usize {
         let matches = |name: &String| {
-            region.is_some_and(|region| name.strip_suffix('*').map_or(name == region, |start| region.starts_with(start)))
+            region.is_some_and(|region| {
+                name.strip_suffix('*').map_or(name == region, |start| region.starts_with(start))
+            })
         };
         self.region_order.iter().position(matches).unwrap_or(self.region_order.len())
     }
@@ -78,10 +87,14 @@ impl PlanInput {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     /// The environment has no targets.
-    #[error("the environment has no targets: run `swell agent` on a machine, with labels that the environment selects")]
+    #[error(
+        "the environment has no targets: run `swell agent` on a machine, with labels that the environment selects"
+    )]
     NoTargets,
     /// The environment has more than [`TARGETS_MAX`] targets.
-    #[error("{0} targets are more than the {TARGETS_MAX} that one rollout can change: split the environment")]
+    #[error(
+        "{0} targets are more than the {TARGETS_MAX} that one rollout can change: split the environment"
+    )]
     TooManyTargets(usize),
     /// Two targets have one number.
     #[error("two targets have the number {0}: each needs its own")]
@@ -94,7 +107,8 @@ pub enum PlanError {
     TooManyWaves(usize),
 }
 
-/// The waves of a rollout, and how many targets it may make unavailable. Fixed when the rollout begins.
+/// The waves of a rollout, and how many targets it may make unavailable. Fixed when the rollout
+/// begins.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Plan {
     /// The waves in their order. Each target is in exactly one; none is empty.
@@ -105,8 +119,8 @@ pub struct Plan {
     pub total: u32,
     /// Whether targets of two zones may never be unavailable at once.
     pub spread_zone: bool,
-    /// With `spread_zone`, the targets of each zone, in the order of regions and names. Each target is in exactly one. Empty without it,
-    /// since nothing depends on the zones then.
+    /// With `spread_zone`, the targets of each zone, in the order of regions and names. Each target
+    /// is in exactly one. Empty without it, since nothing depends on the zones then.
     pub zones: Vec<RoaringBitmap>,
 }
 
@@ -125,15 +139,19 @@ pub struct PlannedWave {
 
 /// Plans a rollout.
 ///
-/// Waves are cumulative. Their shares are rounded up, so that each has a target; a wave that would add none is dropped. `max_unavailable`
-/// is a share of all targets, rounded down to at least one. `max_failures` is a share of the targets that are changed when the wave has
-/// passed, rounded down: a share of all targets would let a whole canary fail. Where regions are changed one after the other, waves are
-/// shares of the region, and smaller regions come first, so that a bad release reaches fewer users. Those without a connected target come last.
+/// Waves are cumulative. Their shares are rounded up, so that each has a target; a wave that would
+/// add none is dropped. `max_unavailable` is a share of all targets, rounded down to at least one.
+/// `max_failures` is a share of the targets that are changed when the wave has passed, rounded
+/// down: a share of all targets would let a whole canary fail. Where regions are changed one after
+/// the other, waves are shares of the region, and smaller regions come first, so that a bad release
+/// reaches fewer users. Those without a connected target come last.
 ///
-/// The first wave has targets of as many zones as possible, preferably connected ones that serve, since only those tell whether the release
-/// works. Later waves have targets of each zone in proportion. Within a zone the order is random, by the seed.
+/// The first wave has targets of as many zones as possible, preferably connected ones that serve,
+/// since only those tell whether the release works. Later waves have targets of each zone in
+/// proportion. Within a zone the order is random, by the seed.
 ///
-/// Sorts the targets: takes a quarter of a second for 50,000 of them in a build without optimization.
+/// Sorts the targets: takes a quarter of a second for 50,000 of them in a build without
+/// optimization.
 pub fn plan(input: &PlanInput) -> Result<Plan, PlanError> {
     let total = check(input)?;
     let zones = order::zones(&input.targets);
@@ -181,7 +199,12 @@ fn check(input: &PlanInput) -> Result<u32, PlanError> {
 /// The number of targets, of a region with `count`, that are changed when each wave has passed.
 fn bounds(input: &PlanInput, count: u32) -> Vec<u32> {
     match input.strategy {
-        Strategy::Canary => input.policy_wave.iter().chain(&input.waves).map(|wave| wave.rounded_up(count)).collect(),
+        Strategy::Canary => input
+            .policy_wave
+            .iter()
+            .chain(&input.waves)
+            .map(|wave| wave.rounded_up(count))
+            .collect(),
         Strategy::BlueGreen | Strategy::Rolling => vec![count],
     }
 }
@@ -191,24 +214,36 @@ fn first_wave_len(input: &PlanInput) -> impl Fn(usize) -> usize {
     |count| bounds(input, count as u32).into_iter().find(|bound| *bound > 0).unwrap_or(0) as usize
 }
 
-fn split(input: &PlanInput, ordered: &[Candidate], region: &Option<String>, waves: &mut Vec<PlannedWave>) {
+fn split(
+    input: &PlanInput,
+    ordered: &[Candidate],
+    region: &Option<String>,
+    waves: &mut Vec<PlannedWave>,
+) {
     let mut start = 0;
     for bound in bounds(input, ordered.len() as u32) {
         let end = bound as usize;
         if end <= start {
             continue;
         }
-        let mut targets: RoaringBitmap = ordered[start..end].iter().map(|candidate| candidate.index).collect();
+        let mut targets: RoaringBitmap =
+            ordered[start..end].iter().map(|candidate| candidate.index).collect();
         targets.optimize();
-        let attempted = waves.iter().map(|wave| wave.targets.len() as u32).sum::<u32>() + (end - start) as u32;
+        let attempted =
+            waves.iter().map(|wave| wave.targets.len() as u32).sum::<u32>() + (end - start) as u32;
         let max_failures = input.max_failures.rounded_down(attempted);
-        waves.push(PlannedWave { targets, region: region.clone(), max_failures, steps: Vec::new() });
+        waves.push(PlannedWave {
+            targets,
+            region: region.clone(),
+            max_failures,
+            steps: Vec::new(),
+        });
         start = end;
     }
 }
 
-/// Revisions of the records that a plan is made from. Once the deployment has changed, the plan is out of date. Once the environment has, it
-/// is unless the plan still fits its members.
+/// Revisions of the records that a plan is made from. Once the deployment has changed, the plan is
+/// out of date. Once the environment has, it is unless the plan still fits its members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanBasis {
     /// Revision of the environment, which changes with its members too.
@@ -218,8 +253,9 @@ pub struct PlanBasis {
 }
 
 impl Plan {
-    /// Digest that identifies the plan a person approved, for `swell deploy --if-plan`. Computed from the numbers and not from an
-    /// encoding, so that equal plans have the same digest in every version.
+    /// Digest that identifies the plan a person approved, for `swell deploy --if-plan`. Computed
+    /// from the numbers and not from an encoding, so that equal plans have the same digest in every
+    /// version.
     pub fn digest(&self) -> Digest {
         let mut bytes = b"groundswell plan 1\n".to_vec();
         let mut put = |number: u64| bytes.extend_from_slice(&number.to_le_bytes());

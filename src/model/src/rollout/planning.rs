@@ -1,4 +1,5 @@
-//! Plans a rollout of a release to an environment from state, for `swell plan` and for the leader that begins the rollout.
+//! Plans a rollout of a release to an environment from state, for `swell plan` and for the leader
+//! that begins the rollout.
 
 use roaring::RoaringBitmap;
 
@@ -8,8 +9,8 @@ use crate::{
     digest::Digest,
     event::Subject,
     fleet::{
-        Environment, ObservedSets, Target, TargetAttributes, by_zone, chunk::chunk_numbers, connected, cordoned_of, members,
-        port_leases,
+        Environment, ObservedSets, Target, TargetAttributes, by_zone, chunk::chunk_numbers,
+        connected, cordoned_of, members, port_leases,
     },
     ids::{EnvironmentName, PipelineName, ReleaseId},
     pipeline_file::{AnalysisMode, Deploy, Inconclusive, Order, Spread, Strategy},
@@ -17,8 +18,12 @@ use crate::{
     rejection::{Rejection, RuleError},
     release::{Artifact, Release, release_key},
     rollout::{
-        BlockReason, Deployment, DeploymentByPipeline, Purpose, RolloutHead, Settings, Unsplit, deployment_key,
-        plan::{Plan, PlanBasis, PlanError, PlanInput, PlanTarget, PlannedWave, Timing, delivery_time, plan},
+        BlockReason, Deployment, DeploymentByPipeline, Purpose, RolloutHead, Settings, Unsplit,
+        deployment_key,
+        plan::{
+            Plan, PlanBasis, PlanError, PlanInput, PlanTarget, PlannedWave, Timing, delivery_time,
+            plan,
+        },
         selection,
         split::splittable,
     },
@@ -45,11 +50,14 @@ pub struct PlannedRollout {
 
 impl PlanBasis {
     fn of(environment: &Environment, deployment: Option<&Deployment>) -> Self {
-        Self { environment: environment.revision, deployment: deployment.map_or(0, |deployment| deployment.revision) }
+        Self {
+            environment: environment.revision,
+            deployment: deployment.map_or(0, |deployment| deployment.revision),
+        }
     }
 
-    /// Whether `plan`, which was made from this, may be begun. That is not so either once another environment runs the pipeline on one of
-    /// the `members`.
+    /// Whether `plan`, which was made from this, may be begun. That is not so either once another
+    /// environment runs the pipeline on one of the `members`.
     pub(crate) fn is_current<T: ReadTables>(
         &self,
         tables: &T,
@@ -62,17 +70,25 @@ impl PlanBasis {
             return Ok(false);
         }
         match check_not_shared(tables, environment, members, &deployment.pipeline) {
-            Ok(()) => Ok(self.environment == environment.revision || still_holds(tables, plan, members)?),
+            Ok(()) => {
+                Ok(self.environment == environment.revision || still_holds(tables, plan, members)?)
+            }
             Err(RuleError::Rejected(_)) => Ok(false),
             Err(RuleError::Tables(error)) => Err(error),
         }
     }
 }
 
-/// Whether `plan`, which was made before the environment changed, would keep the invariants: its targets are members that can be changed, in
-/// the zones and regions by which it orders them. Targets that have joined since do not matter: they follow as those do that join while the
-/// rollout is at work. In a fleet where somebody always joins no plan would be up to date otherwise, and no rollback could begin.
-fn still_holds<T: ReadTables>(tables: &T, plan: &Plan, members: &RoaringBitmap) -> Result<bool, TablesError> {
+/// Whether `plan`, which was made before the environment changed, would keep the invariants: its
+/// targets are members that can be changed, in the zones and regions by which it orders them.
+/// Targets that have joined since do not matter: they follow as those do that join while the
+/// rollout is at work. In a fleet where somebody always joins no plan would be up to date
+/// otherwise, and no rollback could begin.
+fn still_holds<T: ReadTables>(
+    tables: &T,
+    plan: &Plan,
+    members: &RoaringBitmap,
+) -> Result<bool, TablesError> {
     let targets = plan.targets();
     if !targets.is_subset(members) || !cordoned_of(tables, &targets)?.is_empty() {
         return Ok(false);
@@ -86,7 +102,8 @@ fn still_holds<T: ReadTables>(tables: &T, plan: &Plan, members: &RoaringBitmap) 
 }
 
 impl PlannedRollout {
-    /// Digest for `swell deploy --if-plan`: of the plan, the release that the environment runs, and the one to deploy.
+    /// Digest for `swell deploy --if-plan`: of the plan, the release that the environment runs, and
+    /// the one to deploy.
     pub fn digest(&self, release: &ReleaseId) -> Digest {
         plan_digest(&self.plan, self.stable.as_ref(), release)
     }
@@ -120,25 +137,35 @@ impl Plannable {
         let environment = kept.ok_or_else(|| Rejection::NotFound(subject.clone()))?;
         let kept: Option<Release> = tables.get(&release_key(release))?;
         let release = kept.ok_or_else(|| Rejection::NotFound(Subject::Release(release.clone())))?;
-        let deployment: Option<Deployment> = tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
+        let deployment: Option<Deployment> =
+            tables.get(&deployment_key(&environment.name, &release.id.pipeline))?;
         check_release(tables, &environment, &release, deployment.as_ref(), purpose)?;
         let members = members(tables, &environment.name)?;
         check_not_shared(tables, &environment, &members, &release.id.pipeline)?;
         let targets = &members - cordoned_of(tables, &members)?;
         let place = Deployment::new(environment.name.clone(), release.id.pipeline.clone());
         // A rollback is worth more with a service missing than not at all.
-        for (name, service) in
-            release.file.service.iter().filter(|(_, service)| purpose != Purpose::Rollback && !service.select.is_empty())
+        for (name, service) in release
+            .file
+            .service
+            .iter()
+            .filter(|(_, service)| purpose != Purpose::Rollback && !service.select.is_empty())
         {
             if selection::targets_of(tables, &place, name, service)?.is_empty() {
                 let (environment, labels) = (&environment.name, joined_labels(&service.select));
                 return Err(invalid(
                     "select",
-                    format!("service {name} needs a target with {labels}, and {environment} has none"),
+                    format!(
+                        "service {name} needs a target with {labels}, and {environment} has none"
+                    ),
                 ));
             }
         }
-        port_leases::refuse(tables, &port_leases::without_ports(tables, &targets, &release)?, &release)?;
+        port_leases::refuse(
+            tables,
+            &port_leases::without_ports(tables, &targets, &release)?,
+            &release,
+        )?;
         if targets.is_empty() {
             return Err(Rejection::NoTargets(subject).into());
         }
@@ -163,25 +190,37 @@ pub fn planned<T: ReadTables>(
     release: &ReleaseId,
     purpose: Purpose,
 ) -> Result<PlannedRollout, RuleError> {
-    let Plannable { environment, release, deployment, targets } = Plannable::of(tables, environment, release, purpose)?;
+    let Plannable { environment, release, deployment, targets } =
+        Plannable::of(tables, environment, release, purpose)?;
     let connected = connected(tables)?;
-    let place = deployment.clone().unwrap_or_else(|| Deployment::new(environment.name.clone(), release.id.pipeline.clone()));
-    let targets =
-        plan_targets(tables, &release.id.pipeline, &targets, &connected, &telling(tables, &place, &release, &targets)?)?;
+    let place = deployment
+        .clone()
+        .unwrap_or_else(|| Deployment::new(environment.name.clone(), release.id.pipeline.clone()));
+    let targets = plan_targets(
+        tables,
+        &release.id.pipeline,
+        &targets,
+        &connected,
+        &telling(tables, &place, &release, &targets)?,
+    )?;
     let deploy = release.file.deploy_to(&environment.name);
     let stable = deployment.as_ref().and_then(|deployment| deployment.stable.clone());
     let shape = plan_shape(&deploy, &environment, purpose, targets.len() as u32);
     let input = PlanInput { rollout_seed: release.id.number, targets, ..shape };
-    let mut plan = plan(&input).map_err(|error| refused(&Subject::Environment(environment.name.clone()), error))?;
-    let settings = planned_settings(tables, &release, &environment, deployment.as_ref(), purpose, &plan)?;
+    let mut plan = plan(&input)
+        .map_err(|error| refused(&Subject::Environment(environment.name.clone()), error))?;
+    let settings =
+        planned_settings(tables, &release, &environment, deployment.as_ref(), purpose, &plan)?;
     plan.set_steps(&input, &deploy, &settings);
     let frozen = freeze(&environment, time_for(tables, &environment)?);
-    let blocked = frozen.or_else(|| other_work(deployment.as_ref())).filter(|_| purpose == Purpose::Deploy);
+    let blocked =
+        frozen.or_else(|| other_work(deployment.as_ref())).filter(|_| purpose == Purpose::Deploy);
     let basis = PlanBasis::of(&environment, deployment.as_ref());
     Ok(PlannedRollout { plan, settings, stable, blocked, connected, basis })
 }
 
-/// Refuses a release that cannot be deployed to the environment, whatever its targets: quarantined, deleted, or not one to go back to.
+/// Refuses a release that cannot be deployed to the environment, whatever its targets: quarantined,
+/// deleted, or not one to go back to.
 pub(crate) fn check_release<T: ReadTables>(
     tables: &T,
     environment: &Environment,
@@ -189,32 +228,46 @@ pub(crate) fn check_release<T: ReadTables>(
     deployment: Option<&Deployment>,
     purpose: Purpose,
 ) -> Result<(), RuleError> {
-    let quarantined = deployment.and_then(|deployment| deployment.quarantined.iter().find(|kept| kept.release == release.id));
+    let quarantined = deployment.and_then(|deployment| {
+        deployment.quarantined.iter().find(|kept| kept.release == release.id)
+    });
     if let Some(quarantined) = quarantined.filter(|_| is_enforced(Check::Quarantine)) {
         let (release, rollout) = (release.id.clone(), quarantined.rollout);
-        return Err(
-            Rejection::Quarantined { release, environment: Subject::Environment(environment.name.clone()), rollout }.into()
-        );
+        return Err(Rejection::Quarantined {
+            release,
+            environment: Subject::Environment(environment.name.clone()),
+            rollout,
+        }
+        .into());
     }
     if purpose == Purpose::Rollback {
         check_goes_back(environment, release, deployment)?;
     }
     for digest in release.artifacts() {
-        if tables.get::<Artifact>(&key(digest.hex().as_str()))?.is_none_or(|artifact| artifact.deleted_at.is_some()) {
+        if tables
+            .get::<Artifact>(&key(digest.hex().as_str()))?
+            .is_none_or(|artifact| artifact.deleted_at.is_some())
+        {
             return Err(Rejection::ArtifactDeleted(release.id.clone()).into());
         }
     }
     versions::decide(tables, release, &environment.name, deployment).map(drop)
 }
 
-/// A rollback skips the gates that guard a deploy. Therefore it leads only to a release that ran there before, or to an older one
-/// if the environment has neither a protection nor a freeze.
-fn check_goes_back(environment: &Environment, release: &Release, deployment: Option<&Deployment>) -> Result<(), Rejection> {
+/// A rollback skips the gates that guard a deploy. Therefore it leads only to a release that ran
+/// there before, or to an older one if the environment has neither a protection nor a freeze.
+fn check_goes_back(
+    environment: &Environment,
+    release: &Release,
+    deployment: Option<&Deployment>,
+) -> Result<(), Rejection> {
     let nothing = || Rejection::NoFormerRelease(Subject::Environment(environment.name.clone()));
     let deployment = deployment.ok_or_else(nothing)?;
     let stable = deployment.stable.as_ref().ok_or_else(nothing)?;
     let policy = &environment.policy;
-    let is_open = !policy.protection.is_set() && policy.freeze_windows.is_empty() && environment.frozen.is_none();
+    let is_open = !policy.protection.is_set()
+        && policy.freeze_windows.is_empty()
+        && environment.frozen.is_none();
     let (environment, id) = (Subject::Environment(environment.name.clone()), release.id.clone());
     if *stable == id && deployment.rollout.is_none() {
         return Err(Rejection::AlreadyDeployed { environment, release: id });
@@ -225,8 +278,8 @@ fn check_goes_back(environment: &Environment, release: &Release, deployment: Opt
     Err(Rejection::NeverRan { environment, release: id })
 }
 
-/// Refuses an environment that shares a target of `own` with another one that runs the pipeline: only one of them can assign the target a
-/// release.
+/// Refuses an environment that shares a target of `own` with another one that runs the pipeline:
+/// only one of them can assign the target a release.
 pub(crate) fn check_not_shared<T: ReadTables>(
     tables: &T,
     environment: &Environment,
@@ -236,8 +289,13 @@ pub(crate) fn check_not_shared<T: ReadTables>(
     if !is_enforced(Check::SharedTarget) {
         return Ok(());
     }
-    let deployed = tables.scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?;
-    for other in deployed.into_iter().map(|there| there.environment).filter(|other| *other != environment.name) {
+    let deployed = tables
+        .scan::<DeploymentByPipeline>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?;
+    for other in deployed
+        .into_iter()
+        .map(|there| there.environment)
+        .filter(|other| *other != environment.name)
+    {
         let Some(index) = (own & &members(tables, &other)?).min() else { continue };
         let deployment: Option<Deployment> = tables.get(&deployment_key(&other, pipeline))?;
         if !deployment.is_some_and(|deployment| deployment.is_in_use()) {
@@ -245,20 +303,26 @@ pub(crate) fn check_not_shared<T: ReadTables>(
         }
         let Some(target) = tables.get::<Target>(&key(index))? else { continue };
         let (one, pipeline) = (environment.name.clone(), pipeline.clone());
-        return Err(Rejection::SharedTarget { target: target.info.name, one, other, pipeline }.into());
+        return Err(
+            Rejection::SharedTarget { target: target.info.name, one, other, pipeline }.into()
+        );
     }
     Ok(())
 }
 
-/// The `targets` on which a canary of `release` shows something: those that run a service with users, or without one any service.
+/// The `targets` on which a canary of `release` shows something: those that run a service with
+/// users, or without one any service.
 fn telling<T: ReadTables>(
     tables: &T,
     deployment: &Deployment,
     release: &Release,
     targets: &RoaringBitmap,
 ) -> Result<RoaringBitmap, TablesError> {
-    let (has_users, mut telling) = (release.file.service.values().any(|service| service.speaks_http()), RoaringBitmap::new());
-    for (name, service) in release.file.service.iter().filter(|(_, service)| service.speaks_http() == has_users) {
+    let (has_users, mut telling) =
+        (release.file.service.values().any(|service| service.speaks_http()), RoaringBitmap::new());
+    for (name, service) in
+        release.file.service.iter().filter(|(_, service)| service.speaks_http() == has_users)
+    {
         if service.select.is_empty() && service.instances.is_none() {
             return Ok(targets.clone());
         }
@@ -292,9 +356,14 @@ fn plan_targets<T: ReadTables>(
     Ok(planned)
 }
 
-/// The plan's input without its targets, within the limits of the environment's policy. A rollback has one wave, since its release was
-/// judged before.
-pub(crate) fn plan_shape(deploy: &Deploy, environment: &Environment, purpose: Purpose, total: u32) -> PlanInput {
+/// The plan's input without its targets, within the limits of the environment's policy. A rollback
+/// has one wave, since its release was judged before.
+pub(crate) fn plan_shape(
+    deploy: &Deploy,
+    environment: &Environment,
+    purpose: Purpose,
+    total: u32,
+) -> PlanInput {
     let all = Amount::Share(BasisPoints::ALL);
     let mut waves = deploy.waves.clone();
     let mut strategy = deploy.strategy;
@@ -316,7 +385,11 @@ pub(crate) fn plan_shape(deploy: &Deploy, environment: &Environment, purpose: Pu
         strategy,
         policy_wave,
         waves,
-        max_unavailable: if purpose == Purpose::Rollback { deploy.rollback.max_unavailable } else { deploy.max_unavailable },
+        max_unavailable: if purpose == Purpose::Rollback {
+            deploy.rollback.max_unavailable
+        } else {
+            deploy.max_unavailable
+        },
         max_failures: deploy.max_failures,
         spread_zone: deploy.spread == Spread::Zone,
         by_region: deploy.order != Order::Any && purpose == Purpose::Deploy,
@@ -325,9 +398,13 @@ pub(crate) fn plan_shape(deploy: &Deploy, environment: &Environment, purpose: Pu
 }
 
 /// The releases that targets may run now: the stable one and that of the rollout at work.
-fn releases_there<T: ReadTables>(tables: &T, deployment: Option<&Deployment>) -> Result<Vec<Release>, TablesError> {
+fn releases_there<T: ReadTables>(
+    tables: &T,
+    deployment: Option<&Deployment>,
+) -> Result<Vec<Release>, TablesError> {
     let Some(deployment) = deployment else { return Ok(Vec::new()) };
-    let rollout: Option<RolloutHead> = deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
+    let rollout: Option<RolloutHead> =
+        deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
     let mut releases = Vec::new();
     for id in deployment.stable.iter().chain(rollout.as_ref().map(|rollout| &rollout.release)) {
         releases.extend(tables.get::<Release>(&release_key(id))?);
@@ -335,7 +412,8 @@ fn releases_there<T: ReadTables>(tables: &T, deployment: Option<&Deployment>) ->
     Ok(releases)
 }
 
-/// The settings of a rollout by `plan`: those of [`settings`], with time to deliver the artifact where the pipeline file sets no deadline.
+/// The settings of a rollout by `plan`: those of [`settings`], with time to deliver the artifact
+/// where the pipeline file sets no deadline.
 pub(crate) fn planned_settings<T: ReadTables>(
     tables: &T,
     release: &Release,
@@ -356,7 +434,8 @@ pub(crate) fn planned_settings<T: ReadTables>(
     Ok(settings)
 }
 
-/// The settings of a rollout to `total` targets: those of the pipeline file, within the limits of the environment's policy.
+/// The settings of a rollout to `total` targets: those of the pipeline file, within the limits of
+/// the environment's policy.
 pub(crate) fn settings<T: ReadTables>(
     tables: &T,
     release: &Release,
@@ -368,14 +447,17 @@ pub(crate) fn settings<T: ReadTables>(
     let deploy = &release.file.deploy_to(&environment.name);
     let present = releases_there(tables, deployment)?;
     let canary = plan_shape(deploy, environment, purpose, total).strategy == Strategy::Canary;
-    let in_place = release.file.starts_in_place() || present.iter().any(|present| present.file.starts_in_place());
+    let in_place = release.file.starts_in_place()
+        || present.iter().any(|present| present.file.starts_in_place());
     let rolling = deploy.strategy == Strategy::Rolling && purpose == Purpose::Deploy;
     let bake = match purpose {
         Purpose::Rollback => Millis(0),
         Purpose::Deploy => deploy.bake.max(environment.policy.min_bake.unwrap_or_default()),
     };
     let rollback_max_unavailable = deploy.rollback.max_unavailable.rounded_down(total).max(1);
-    let deadline_of = |release: &Release| Timing::of(&release.file, &release.file.deploy_to(&environment.name)).batch_deadline;
+    let deadline_of = |release: &Release| {
+        Timing::of(&release.file, &release.file.deploy_to(&environment.name)).batch_deadline
+    };
     let own = Timing::of(&release.file, deploy).batch_deadline;
     let slowest = present.iter().map(deadline_of).fold(own, Millis::max);
     let stable = deployment.and_then(|deployment| deployment.stable.as_ref());
@@ -395,7 +477,8 @@ pub(crate) fn settings<T: ReadTables>(
         in_place,
         batched: in_place || rolling,
         bake,
-        // Without a deadline in the file, there is time for the old release to stop and the new one to start, whichever is slower.
+        // Without a deadline in the file, there is time for the old release to stop and the new one
+        // to start, whichever is slower.
         batch_deadline: deploy.deadline.unwrap_or(slowest),
         rollback_deadline: slowest,
         rollback_max_unavailable,
@@ -406,7 +489,8 @@ pub(crate) fn settings<T: ReadTables>(
     })
 }
 
-/// Returns the reason that blocks a rollout, if any. None blocks a rollback: it ignores freezes and takes the place of the rollout at work.
+/// Returns the reason that blocks a rollout, if any. None blocks a rollback: it ignores freezes and
+/// takes the place of the rollout at work.
 pub fn blocked(
     environment: &Environment,
     deployment: Option<&Deployment>,
@@ -422,7 +506,8 @@ pub fn blocked(
 
 /// The rollout or restart whose end a deploy waits for.
 fn other_work(deployment: Option<&Deployment>) -> Option<BlockReason> {
-    // A rollback that waits for its plan will take the place of the rollout at work: this one follows it.
+    // A rollback that waits for its plan will take the place of the rollout at work: this one
+    // follows it.
     let holder = deployment.and_then(|deployment| deployment.rollback.or(deployment.rollout));
     let restart = deployment.and_then(Deployment::requested_restart).map(|_| BlockReason::Restart);
     holder.map(BlockReason::Rollout).or(restart)

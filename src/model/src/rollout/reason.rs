@@ -1,5 +1,6 @@
-//! Reasons why a rollout waits, goes back or ended, and the evidence of its gates: values that rules, simulation and tests compare.
-//! The API and the CLI render them as sentences; text in here was written by a person or an agent.
+//! Reasons why a rollout waits, goes back or ended, and the evidence of its gates: values that
+//! rules, simulation and tests compare. The API and the CLI render them as sentences; text in here
+//! was written by a person or an agent.
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,8 @@ pub const REASON_TEXT_BYTES_MAX: usize = 2000;
 /// Some targets of a set, and how many it has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetSample {
-    /// The names of the lowest numbers, at most [`SAMPLE_NAMES_MAX`]. A target that was removed since has none.
+    /// The names of the lowest numbers, at most [`SAMPLE_NAMES_MAX`]. A target that was removed
+    /// since has none.
     pub names: Vec<TargetName>,
     /// The size of the set.
     pub count: u64,
@@ -135,13 +137,15 @@ pub enum EndReason {
     Aborted { by: Principal, why: Option<String> },
     /// A later rollout took its place in the queue.
     Superseded { by: RolloutId },
-    /// It could not begin: the rules refuse any plan for it, or the one that was asked for is out of date.
+    /// It could not begin: the rules refuse any plan for it, or the one that was asked for is out
+    /// of date.
     Rejected(Box<Rejection>),
     /// A rollback took its place.
     Preempted { by: RolloutId, why: Option<String> },
     /// It was to go back before it had changed a target.
     NothingChanged,
-    /// Every changed target is back on the stable release, or stopped where there is none, but for those that cannot be reached.
+    /// Every changed target is back on the stable release, or stopped where there is none, but for
+    /// those that cannot be reached.
     Restored {
         /// Number of targets that converge when they connect again.
         unreachable: u64,
@@ -168,7 +172,8 @@ pub enum Evidence {
     Converged {
         healthy: u64,
         failed: u64,
-        /// Had no healthy instance before they were changed, and have none now: not counted as failed.
+        /// Had no healthy instance before they were changed, and have none now: not counted as
+        /// failed.
         down_before: u64,
         /// Not connected, cordoned or without free ports; they converge later.
         left_out: u64,
@@ -179,7 +184,8 @@ pub enum Evidence {
     TooManyFailures { failed: TargetSample, max_failures: u64, cause: Option<FailureCause> },
     /// No target of the wave is healthy, which fails the gate whatever `max_failures` allows.
     NoneHealthy { failed: TargetSample, cause: Option<FailureCause> },
-    /// The batch's deadline is over, and the targets that are down use up `max_unavailable`, so that no other can be changed.
+    /// The batch's deadline is over, and the targets that are down use up `max_unavailable`, so
+    /// that no other can be changed.
     UnavailabilityExhausted { unchanged: TargetSample, unavailable: TargetSample },
     /// A person promoted the rollout.
     Promoted { by: Principal, why: Option<String> },
@@ -187,10 +193,17 @@ pub enum Evidence {
     Traffic(Box<TrafficEvidence>),
     /// A gateway took all traffic from the new release, because its requests failed in a row.
     Fuse(BlownFuse),
-    /// Gateways that serve the release send no measurements. `names` has at most [`SAMPLE_NAMES_MAX`] of them.
+    /// Gateways that serve the release send no measurements. `names` has at most
+    /// [`SAMPLE_NAMES_MAX`] of them.
     GatewaysSilent { names: Vec<String>, count: u64 },
     /// The requests of an HTTP gate, of which the share `success` had to succeed.
-    Http { path: String, requests: u64, failed: u64, success: BasisPoints, last_failure: Option<String> },
+    Http {
+        path: String,
+        requests: u64,
+        failed: u64,
+        success: BasisPoints,
+        last_failure: Option<String>,
+    },
     /// The answer to the query of a Prometheus gate, whose variables are replaced.
     Query { query: String, result: QueryResult },
     /// The end of a task's run. Without `exit`, the build's migration had succeeded before.
@@ -201,7 +214,8 @@ pub enum Evidence {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficEvidence {
     pub service: ServiceName,
-    /// The region whose gateways measured it. None for the gateways that apply the environment's overall weight.
+    /// The region whose gateways measured it. None for the gateways that apply the environment's
+    /// overall weight.
     pub region: Option<String>,
     /// The new release's share of the traffic at those gateways.
     pub weight: Weight,
@@ -210,7 +224,8 @@ pub struct TrafficEvidence {
     pub watched: Millis,
     /// Whether the verdict was only recorded, as `mode = "shadow"` asks.
     pub is_shadow: bool,
-    /// The assessments over time, as JSON in the content store. They are stored just after the verdict, and may be missing.
+    /// The assessments over time, as JSON in the content store. They are stored just after the
+    /// verdict, and may be missing.
     pub series: Option<Digest>,
 }
 
@@ -251,10 +266,17 @@ pub enum WaitReason {
     /// Targets to become healthy.
     Convergence { targets: TargetSample, remaining: Millis },
     /// The run of a task. `earlier` is the migration of another rollout that must end first.
-    Task { run: TaskId, name: String, state: TaskState, target: Option<TargetName>, earlier: Option<TaskId> },
+    Task {
+        run: TaskId,
+        name: String,
+        state: TaskState,
+        target: Option<TargetName>,
+        earlier: Option<TaskId>,
+    },
     /// A person to say how this run ended.
     TaskUnknown { run: TaskId, name: String, exit: Option<TaskExit> },
-    /// A region to recover, or a person: at least half of its targets do not serve, so the rollout does not enter it.
+    /// A region to recover, or a person: at least half of its targets do not serve, so the rollout
+    /// does not enter it.
     RegionUnhealthy { region: String, targets: TargetSample },
     /// The bake to end.
     Bake { elapsed: Millis, duration: Millis },
@@ -266,7 +288,8 @@ pub enum WaitReason {
     Connection { targets: TargetSample },
     /// Targets that were changed to connect again, or to be lost.
     Reconnection { targets: TargetSample },
-    /// Lost targets that were healthy to connect again, or a person: there are too many of them to judge the wave without.
+    /// Lost targets that were healthy to connect again, or a person: there are too many of them to
+    /// judge the wave without.
     HealthyTargetsLost { targets: TargetSample },
     /// A person to promote or abort: every target of the wave has left the environment.
     NoTargetsLeft {
@@ -278,8 +301,8 @@ pub enum WaitReason {
         /// Counted from 0.
         wave: u32,
     },
-    /// A target of the wave to become healthy, or a person: all that were changed had been down before, so that they do not tell whether
-    /// the release works.
+    /// A target of the wave to become healthy, or a person: all that were changed had been down
+    /// before, so that they do not tell whether the release works.
     NoTargetsHealthy {
         /// Counted from 0.
         wave: u32,
@@ -346,7 +369,8 @@ impl WaitReason {
     }
 }
 
-/// The text that a person gave with a request, cut to [`REASON_TEXT_BYTES_MAX`]. None if it is blank.
+/// The text that a person gave with a request, cut to [`REASON_TEXT_BYTES_MAX`]. None if it is
+/// blank.
 pub(crate) fn given(text: Option<&String>) -> Option<String> {
     text.filter(|text| !text.trim().is_empty()).map(|text| bounded(text))
 }

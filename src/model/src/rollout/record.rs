@@ -1,5 +1,6 @@
-//! The records that state keeps a rollout in: a small head, its plan and its sets in chunks of targets, and the evidence of its gates.
-//! A command reads and writes only those that it is about. Knows nothing of the rules.
+//! The records that state keeps a rollout in: a small head, its plan and its sets in chunks of
+//! targets, and the evidence of its gates. A command reads and writes only those that it is about.
+//! Knows nothing of the rules.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -16,14 +17,15 @@ use crate::{
     protection::Clearance,
     release::Uses,
     rollout::{
-        BlockReason, EndReason, FailedTarget, Gate, Pause, Purpose, RollbackReason, RolloutState, Settings, StartReason,
-        TargetSets, VerdictRecord, state::Step,
+        BlockReason, EndReason, FailedTarget, Gate, Pause, Purpose, RollbackReason, RolloutState,
+        Settings, StartReason, TargetSets, VerdictRecord, state::Step,
     },
     tables::{Key, ReadTables, Record, SCAN_RECORDS_MAX, Scan, Table, Tables, TablesError, key},
     units::{Millis, Timestamp},
 };
 
-/// Sizes of a rollout's [`TargetSets`], kept in its head so that they are known without reading its targets.
+/// Sizes of a rollout's [`TargetSets`], kept in its head so that they are known without reading its
+/// targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RolloutCounts {
     pub changed: u64,
@@ -86,7 +88,8 @@ pub struct RolloutHead {
     pub environment: EnvironmentName,
     /// The release that it moves to.
     pub release: ReleaseId,
-    /// The environment's stable release when it began, to which a failure goes back. None on a first deploy.
+    /// The environment's stable release when it began, to which a failure goes back. None on a
+    /// first deploy.
     pub stable: Option<ReleaseId>,
     pub purpose: Purpose,
     pub state: RolloutState,
@@ -119,10 +122,12 @@ pub struct RolloutHead {
     pub rollback_reason: Option<RollbackReason>,
     /// Reason for ending in another state than Deployed.
     pub end_reason: Option<EndReason>,
-    /// The person or program that requested it; where the branch deploys automatically, whoever pushed or built the release.
+    /// The person or program that requested it; where the branch deploys automatically, whoever
+    /// pushed or built the release.
     pub by: Principal,
     pub created_at: Timestamp,
-    /// Time of [`RolloutAction::Start`](crate::command::RolloutAction::Start). None while it is blocked.
+    /// Time of [`RolloutAction::Start`](crate::command::RolloutAction::Start). None while it is
+    /// blocked.
     pub started_at: Option<Timestamp>,
     pub ended_at: Option<Timestamp>,
     /// The log index of its last change: its ETag.
@@ -132,11 +137,12 @@ pub struct RolloutHead {
     /// Number of failures in its [`RolloutEvidence`].
     #[serde(default)]
     pub failures_kept: u32,
-    /// The releases that its targets were assigned before, in the order of [`RolloutPlanTargets::before`].
+    /// The releases that its targets were assigned before, in the order of
+    /// [`RolloutPlanTargets::before`].
     #[serde(default)]
     pub before_releases: Vec<Option<ReleaseId>>,
-    /// The chunks with a target that may be unavailable: see `ChunkSets::unsettled`. About a byte for each. None where an earlier version
-    /// wrote the head: any chunk may have one.
+    /// The chunks with a target that may be unavailable: see `ChunkSets::unsettled`. About a byte
+    /// for each. None where an earlier version wrote the head: any chunk may have one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled_chunks: Option<BTreeSet<u32>>,
 }
@@ -152,7 +158,8 @@ impl RolloutHead {
         if self.gate == Gate::Bake { self.settings.bake } else { Millis(0) }
     }
 
-    /// Whether it assigned its release to any target. A release that no target got is never quarantined for it: others were unavailable.
+    /// Whether it assigned its release to any target. A release that no target got is never
+    /// quarantined for it: others were unavailable.
     pub(super) fn has_tried_release(&self) -> bool {
         self.counts.changed > 0
     }
@@ -205,7 +212,8 @@ impl Record for RolloutByPipeline {
     }
 }
 
-/// The plan of a rollout without its targets, which are in [`RolloutPlanTargets`]. Written when the rollout begins.
+/// The plan of a rollout without its targets, which are in [`RolloutPlanTargets`]. Written when the
+/// rollout begins.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RolloutPlan {
     pub rollout: RolloutId,
@@ -245,12 +253,14 @@ pub struct RolloutPlanTargets {
     pub waves: PlacedChunks,
     /// By zone that is kept apart.
     pub zones: PlacedChunks,
-    /// Targets that were assigned another release than the stable one, by its place in [`RolloutHead::before_releases`].
+    /// Targets that were assigned another release than the stable one, by its place in
+    /// [`RolloutHead::before_releases`].
     pub before: PlacedChunks,
 }
 
 impl RolloutPlanTargets {
-    /// Targets of the chunk that are planned for a wave, or were assigned another release than the stable one before.
+    /// Targets of the chunk that are planned for a wave, or were assigned another release than the
+    /// stable one before.
     pub fn targets(&self) -> RoaringBitmap {
         let chunks = self.waves.iter().chain(&self.before);
         chunks.fold(RoaringBitmap::new(), |all, (_, chunk)| all | chunk.bitmap(self.chunk))
@@ -270,7 +280,8 @@ impl Record for RolloutPlanTargets {
     }
 }
 
-/// The sets of a rollout for one chunk of targets. A chunk without a member in any set has no record.
+/// The sets of a rollout for one chunk of targets. A chunk without a member in any set has no
+/// record.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RolloutTargets {
     pub rollout: RolloutId,
@@ -282,9 +293,12 @@ pub struct RolloutTargets {
 }
 
 impl RolloutTargets {
-    /// Whether `target`, which this chunk covers, is one of [`Rollout::touched`](super::Rollout::touched).
+    /// Whether `target`, which this chunk covers, is one of
+    /// [`Rollout::touched`](super::Rollout::touched).
     pub fn is_touched(&self, target: u32) -> bool {
-        [&self.sets.changed, &self.sets.disturbed, &self.before].into_iter().any(|touched| touched.contains(target))
+        [&self.sets.changed, &self.sets.disturbed, &self.before]
+            .into_iter()
+            .any(|touched| touched.contains(target))
     }
 }
 
@@ -357,8 +371,8 @@ impl Record for RolloutEvidence {
     }
 }
 
-/// Writes a head with the chunks whose sets changed, and deletes those in which all are empty. No other function writes a chunk, so
-/// [`RolloutHead::unsettled_chunks`] always agrees with them.
+/// Writes a head with the chunks whose sets changed, and deletes those in which all are empty. No
+/// other function writes a chunk, so [`RolloutHead::unsettled_chunks`] always agrees with them.
 pub(super) fn put_head_and_chunks<T: Tables>(
     tables: &mut T,
     mut head: RolloutHead,
@@ -390,10 +404,14 @@ pub(crate) fn remove<T: Tables>(tables: &mut T, id: RolloutId) -> Result<(), Tab
     if let Some(head) = tables.get::<RolloutHead>(&of_rollout)? {
         tables.delete::<RolloutByPipeline>(&key(head.pipeline.as_str()).then(id.0))?;
     }
-    for record in tables.scan::<RolloutPlanTargets>(&Scan::prefix(of_rollout.clone()), SCAN_RECORDS_MAX)? {
+    for record in
+        tables.scan::<RolloutPlanTargets>(&Scan::prefix(of_rollout.clone()), SCAN_RECORDS_MAX)?
+    {
         tables.delete::<RolloutPlanTargets>(&record.key())?;
     }
-    for record in tables.scan::<RolloutTargets>(&Scan::prefix(of_rollout.clone()), SCAN_RECORDS_MAX)? {
+    for record in
+        tables.scan::<RolloutTargets>(&Scan::prefix(of_rollout.clone()), SCAN_RECORDS_MAX)?
+    {
         tables.delete::<RolloutTargets>(&record.key())?;
     }
     tables.delete::<RolloutPlan>(&of_rollout)?;
@@ -453,8 +471,9 @@ chunk_sets!(
 );
 
 impl ChunkSets {
-    /// The targets that were changed, reverted or disturbed or that do not serve, and are not healthy on what the rollout assigned them.
-    /// Only these can count against `max_unavailable`, or miss the deadline of a rollback.
+    /// The targets that were changed, reverted or disturbed or that do not serve, and are not
+    /// healthy on what the rollout assigned them. Only these can count against `max_unavailable`,
+    /// or miss the deadline of a rollback.
     fn unsettled(&self) -> TargetChunk {
         let healthy = (self.healthy - self.reverted) | self.restored;
         (self.changed | self.reverted | self.disturbed | self.not_serving) - healthy

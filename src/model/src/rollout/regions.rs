@@ -1,4 +1,5 @@
-//! Keeps a rollout out of a region that is unhealthy beforehand: its canary would tell nothing, and would add to the trouble.
+//! Keeps a rollout out of a region that is unhealthy beforehand: its canary would tell nothing, and
+//! would add to the trouble.
 
 use roaring::RoaringBitmap;
 
@@ -8,24 +9,33 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// The region that `rollout` is about to enter, with its targets that do not serve, if those are at least half. A first deploy enters
-/// every region, since nothing serves yet.
+/// The region that `rollout` is about to enter, with its targets that do not serve, if those are at
+/// least half. A first deploy enters every region, since nothing serves yet.
 pub(super) fn unhealthy_region<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
     members: &RoaringBitmap,
     connected: &RoaringBitmap,
 ) -> Result<Option<(String, RoaringBitmap)>, TablesError> {
-    let is_checked = rollout.settings.checks_regions && rollout.stable.is_some() && rollout.gate == Gate::Convergence;
-    let region = rollout.plan.waves.get(rollout.wave as usize).and_then(|wave| wave.region.as_ref());
-    let Some(region) = region.filter(|_| is_checked && rollout.clearance.forced_wave != Some(rollout.wave)) else {
+    let is_checked = rollout.settings.checks_regions
+        && rollout.stable.is_some()
+        && rollout.gate == Gate::Convergence;
+    let region =
+        rollout.plan.waves.get(rollout.wave as usize).and_then(|wave| wave.region.as_ref());
+    let Some(region) =
+        region.filter(|_| is_checked && rollout.clearance.forced_wave != Some(rollout.wave))
+    else {
         return Ok(None);
     };
     let waves = rollout.plan.waves.iter().filter(|wave| wave.region.as_ref() == Some(region));
     let targets = waves.fold(RoaringBitmap::new(), |all, wave| all | &wave.targets) & members;
-    if targets.is_empty() || !targets.is_disjoint(&rollout.sets.changed) || !targets.is_disjoint(&rollout.sets.left_out) {
+    if targets.is_empty()
+        || !targets.is_disjoint(&rollout.sets.changed)
+        || !targets.is_disjoint(&rollout.sets.left_out)
+    {
         return Ok(None);
     }
-    let down = &targets - (ObservedSets::of(tables, &rollout.pipeline, &targets)?.serving & connected);
+    let down =
+        &targets - (ObservedSets::of(tables, &rollout.pipeline, &targets)?.serving & connected);
     Ok((down.len() * 2 >= targets.len()).then(|| (region.clone(), down)))
 }

@@ -1,5 +1,5 @@
-//! A restart, which a person or healing asked for: targets replace their instances by new ones of the same release, a batch at a time. Knows nothing of
-//! how batches are chosen.
+//! A restart, which a person or healing asked for: targets replace their instances by new ones of
+//! the same release, a batch at a time. Knows nothing of how batches are chosen.
 
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,8 @@ pub enum RestartState {
     Restarting,
     /// Every target that could be reached has new, healthy instances.
     Restarted,
-    /// A batch did not become healthy, or no target could be reached. The targets that still waited keep their instances.
+    /// A batch did not become healthy, or no target could be reached. The targets that still waited
+    /// keep their instances.
     Failed,
     /// A rollout took its place.
     Superseded,
@@ -40,7 +41,8 @@ pub struct Restart {
     pub state: RestartState,
     /// Targets whose turn has not come. Empty after its end.
     pub waiting: RoaringBitmap,
-    /// Targets that replace their instances now. After its end, those that were not healthy by then.
+    /// Targets that replace their instances now. After its end, those that were not healthy by
+    /// then.
     pub batch: RoaringBitmap,
     /// Number of targets that it was asked for.
     pub total: u64,

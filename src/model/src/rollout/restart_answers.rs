@@ -9,7 +9,8 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// The targets of a batch by their answers to a restart. Reports from before it do not count, although they name the same release.
+/// The targets of a batch by their answers to a restart. Reports from before it do not count,
+/// although they name the same release.
 #[derive(Default)]
 pub(crate) struct BatchAnswers {
     pub healthy: RoaringBitmap,
@@ -18,7 +19,11 @@ pub(crate) struct BatchAnswers {
 
 impl Restart {
     /// Reads how far the present batch has come.
-    pub(crate) fn answers<T: ReadTables>(&self, tables: &T, pipeline: &PipelineName) -> Result<BatchAnswers, TablesError> {
+    pub(crate) fn answers<T: ReadTables>(
+        &self,
+        tables: &T,
+        pipeline: &PipelineName,
+    ) -> Result<BatchAnswers, TablesError> {
         let mut answers = BatchAnswers::default();
         for (chunk, targets) in chunks_of(&self.batch) {
             let observed = ObservedTargets::load(tables, chunk, pipeline)?;

@@ -1,5 +1,6 @@
-//! Decides the steps of a restart. A batch follows only when all of the one before is healthy, and is as large as `max_unavailable` and
-//! `spread` allow. Broken targets go first, so that repeating a restart which fails breaks no further ones.
+//! Decides the steps of a restart. A batch follows only when all of the one before is healthy, and
+//! is as large as `max_unavailable` and `spread` allow. Broken targets go first, so that repeating
+//! a restart which fails breaks no further ones.
 
 use roaring::RoaringBitmap;
 
@@ -21,7 +22,8 @@ pub(crate) enum RestartStep {
     End(RestartState),
 }
 
-/// The command that the restart of `deployment` waits for, if any. `waited` is the time since its present batch began.
+/// The command that the restart of `deployment` waits for, if any. `waited` is the time since its
+/// present batch began.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -34,7 +36,11 @@ pub fn next<T: ReadTables>(
     let is_late = Pace::of(tables, deployment)?.is_some_and(|pace| waited > pace.deadline);
     let overdue = if is_late { restart.batch.clone() } else { RoaringBitmap::new() };
     let (name, pipeline) = (deployment.environment.clone(), deployment.pipeline.clone());
-    Ok(due_step(tables, deployment, &overdue)?.map(|_| EnvironmentAction::AdvanceRestart { name, pipeline, overdue }))
+    Ok(due_step(tables, deployment, &overdue)?.map(|_| EnvironmentAction::AdvanceRestart {
+        name,
+        pipeline,
+        overdue,
+    }))
 }
 
 /// The step that is due. `apply` asks this too, so that no proposer chooses targets.
@@ -50,7 +56,11 @@ pub(crate) fn due_step<T: ReadTables>(
     let answers = restart.answers(tables, &deployment.pipeline)?;
     let pending = (&restart.batch & &members) - &answers.healthy;
     if !pending.is_empty() {
-        return if pending.is_disjoint(&(answers.failing | overdue)) { Ok(None) } else { end(RestartState::Failed) };
+        return if pending.is_disjoint(&(answers.failing | overdue)) {
+            Ok(None)
+        } else {
+            end(RestartState::Failed)
+        };
     }
     // A target that is only disconnected is waited for: it returns or is lost soon.
     let mut waiting = (&restart.waiting & &members) - lost_of(tables, &restart.waiting)?;
@@ -59,7 +69,11 @@ pub(crate) fn due_step<T: ReadTables>(
         waiting -= cordoned_of(tables, &waiting)?;
     }
     if waiting.is_empty() {
-        return end(if restart.restarted + answers.healthy.len() > 0 { RestartState::Restarted } else { RestartState::Failed });
+        return end(if restart.restarted + answers.healthy.len() > 0 {
+            RestartState::Restarted
+        } else {
+            RestartState::Failed
+        });
     }
     if is_taken_along(tables, deployment)? {
         return end(RestartState::Superseded);

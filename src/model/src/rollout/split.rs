@@ -1,5 +1,6 @@
-//! The split of a deployment's traffic between two releases. It belongs to the deployment, because it outlives the rollout that made it.
-//! Only `apply` writes it; gateways get a copy with their routes.
+//! The split of a deployment's traffic between two releases. It belongs to the deployment, because
+//! it outlives the rollout that made it. Only `apply` writes it; gateways get a copy with their
+//! routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,8 @@ pub const PREVIEW_HEADER: &str = "x-swell-preview";
 pub struct Split {
     /// The rollout that made it.
     pub rollout: RolloutId,
-    /// The release that was stable when that rollout began. Changed targets keep it running beside the new one.
+    /// The release that was stable when that rollout began. Changed targets keep it running beside
+    /// the new one.
     pub old: ReleaseId,
     pub new: ReleaseId,
     /// The services whose traffic is split.
@@ -31,7 +33,8 @@ pub struct Split {
     pub secret: Digest,
     /// The source of a user's id. None: a cookie that the gateway sets.
     pub sticky: Option<Sticky>,
-    /// Whether the new release is irreversible. Its users are then never sent to the old release by a gateway's own decision.
+    /// Whether the new release is irreversible. Its users are then never sent to the old release by
+    /// a gateway's own decision.
     pub is_irreversible: bool,
     /// Whether a gateway may take all traffic from a broken canary by itself.
     pub has_fuse: bool,
@@ -48,8 +51,8 @@ pub enum SplitPhase {
     Trial(Trial),
     /// The new release has all traffic. The old one stays warm until this time.
     Complete { until: Timestamp },
-    /// The old release has all traffic again. This lasts until the next deploy, so that no instance of the new release that a lost target
-    /// still runs gets any.
+    /// The old release has all traffic again. This lasts until the next deploy, so that no instance
+    /// of the new release that a lost target still runs gets any.
     Withdrawn,
 }
 
@@ -67,7 +70,8 @@ pub struct Trial {
 /// One round of analysis. Its number is [`Split::rounds`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Round {
-    /// Number of the first round of this bake. Gateways keep their totals, but not their marks, while it stays the same.
+    /// Number of the first round of this bake. Gateways keep their totals, but not their marks,
+    /// while it stays the same.
     pub first: u32,
     /// The region that is judged, if regions are changed one after the other.
     pub region: Option<String>,
@@ -76,11 +80,13 @@ pub struct Round {
     pub warm_up: Millis,
 }
 
-/// Services of an earlier release that a target keeps running. An agent keeps the instances that it has, and never fetches or starts others.
+/// Services of an earlier release that a target keeps running. An agent keeps the instances that it
+/// has, and never fetches or starts others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beside {
     pub release: ReleaseId,
-    /// In both releases they speak HTTP, start beside their predecessors, and have only `auto` ports.
+    /// In both releases they speak HTTP, start beside their predecessors, and have only `auto`
+    /// ports.
     pub services: BTreeSet<ServiceName>,
 }
 
@@ -90,7 +96,8 @@ pub struct GatewayShares<'s> {
     pub shares: Shares,
     /// The gateway's region, if that has shares of its own.
     pub region: Option<&'s str>,
-    /// The round for which the gateway measures. Without one, `shares.paired` means nothing: all old instances are treated alike.
+    /// The round for which the gateway measures. Without one, `shares.paired` means nothing: all
+    /// old instances are treated alike.
     pub round: Option<&'s Round>,
 }
 
@@ -103,15 +110,23 @@ impl Split {
     /// The shares for a gateway in `region`, which is empty if it names none.
     pub fn at_gateway(&self, region: &str) -> GatewayShares<'_> {
         let Some(trial) = self.trial() else {
-            let weight = if self.phase == SplitPhase::Withdrawn { Weight::ZERO } else { Weight::ALL };
-            return GatewayShares { shares: Shares { weight, paired: weight }, region: None, round: None };
+            let weight =
+                if self.phase == SplitPhase::Withdrawn { Weight::ZERO } else { Weight::ALL };
+            return GatewayShares {
+                shares: Shares { weight, paired: weight },
+                region: None,
+                round: None,
+            };
         };
         match trial.regions.get_key_value(region) {
             Some((region, shares)) => {
-                let round = trial.round.as_ref().filter(|round| round.region.as_ref() == Some(region));
+                let round =
+                    trial.round.as_ref().filter(|round| round.region.as_ref() == Some(region));
                 GatewayShares { shares: *shares, region: Some(region), round }
             }
-            None => GatewayShares { shares: trial.overall, region: None, round: trial.round.as_ref() },
+            None => {
+                GatewayShares { shares: trial.overall, region: None, round: trial.round.as_ref() }
+            }
         }
     }
 
@@ -141,7 +156,8 @@ impl Split {
 
     /// What a target that is assigned `release` keeps running beside it.
     pub fn beside(&self, release: &ReleaseId) -> Option<Beside> {
-        (self.new == *release).then(|| Beside { release: self.old.clone(), services: self.services.clone() })
+        (self.new == *release)
+            .then(|| Beside { release: self.old.clone(), services: self.services.clone() })
     }
 
     /// The key of the hash that places users, so that nobody can compute which release an id gets.
@@ -164,9 +180,16 @@ impl Split {
 ///
 /// # Errors
 /// The reason why there is none.
-pub(crate) fn splittable(old: &PipelineFile, new: &PipelineFile) -> Result<BTreeSet<ServiceName>, Unsplit> {
+pub(crate) fn splittable(
+    old: &PipelineFile,
+    new: &PipelineFile,
+) -> Result<BTreeSet<ServiceName>, Unsplit> {
     let of = |file: &PipelineFile| -> BTreeSet<ServiceName> {
-        file.service.iter().filter(|(_, service)| service.can_be_split()).map(|(name, _)| name.clone()).collect()
+        file.service
+            .iter()
+            .filter(|(_, service)| service.can_be_split())
+            .map(|(name, _)| name.clone())
+            .collect()
     };
     let both = &of(old) & &of(new);
     match () {

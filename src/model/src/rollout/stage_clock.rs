@@ -1,5 +1,6 @@
-//! Measures how long the present stage of a rollout has been watched: the time recorded in state, and what the present leader measured
-//! since. Uses monotonic time only, so that neither a new leader nor a jump of the wall clock ends a bake or a deadline early.
+//! Measures how long the present stage of a rollout has been watched: the time recorded in state,
+//! and what the present leader measured since. Uses monotonic time only, so that neither a new
+//! leader nor a jump of the wall clock ends a bake or a deadline early.
 
 use crate::{
     command::RolloutAction,
@@ -59,9 +60,15 @@ impl StageClock {
         Millis(watch.before.0 + seen)
     }
 
-    /// The command that records `elapsed`, as [`StageClock::elapsed`] returned it, where [`ELAPSED_EVERY`] says so. `due` is what
-    /// [`next_due`](crate::rollout::decide::next_due) returned.
-    pub fn due_record(&mut self, rollout: &RolloutHead, elapsed: Millis, due: Option<Millis>) -> Option<RolloutAction> {
+    /// The command that records `elapsed`, as [`StageClock::elapsed`] returned it, where
+    /// [`ELAPSED_EVERY`] says so. `due` is what [`next_due`](crate::rollout::decide::next_due)
+    /// returned.
+    pub fn due_record(
+        &mut self,
+        rollout: &RolloutHead,
+        elapsed: Millis,
+        due: Option<Millis>,
+    ) -> Option<RolloutAction> {
         let watch = self.watch.as_mut()?;
         watch.due = due.or(watch.due);
         // Other servers say what the rollout waits for, by the time in state.
@@ -73,8 +80,13 @@ impl StageClock {
         Some(rollout.watched_for(elapsed))
     }
 
-    /// How long the leader may leave the rollout alone while nothing changes. None: until something does.
-    pub fn quiet_for(rollout: &RolloutHead, elapsed: Millis, due: Option<Millis>) -> Option<Millis> {
+    /// How long the leader may leave the rollout alone while nothing changes. None: until something
+    /// does.
+    pub fn quiet_for(
+        rollout: &RolloutHead,
+        elapsed: Millis,
+        due: Option<Millis>,
+    ) -> Option<Millis> {
         let wake = due?.min(next_record(rollout));
         Some(Millis(wake.0.saturating_sub(elapsed.0).max(1)))
     }
@@ -89,7 +101,14 @@ fn next_record(rollout: &RolloutHead) -> Millis {
 impl RolloutHead {
     /// The command that records a verdict of `gate` in the present step.
     pub fn verdict_of(&self, gate: Gate, verdict: Verdict, evidence: Evidence) -> RolloutAction {
-        RolloutAction::RecordVerdict { rollout: self.id, wave: self.wave, step: self.step, gate, verdict, evidence }
+        RolloutAction::RecordVerdict {
+            rollout: self.id,
+            wave: self.wave,
+            step: self.step,
+            gate,
+            verdict,
+            evidence,
+        }
     }
 
     /// The command that records that the present step has been watched for `elapsed`.
@@ -110,7 +129,8 @@ mod tests {
         units::Timestamp,
     };
 
-    /// Lets a leader watch the first gate of a rollout for a day, of which it waits for `due`. Returns how often it looked and recorded.
+    /// Lets a leader watch the first gate of a rollout for a day, of which it waits for `due`.
+    /// Returns how often it looked and recorded.
     fn watched(due: Millis) -> (u32, u32) {
         let (mut world, file) = World::with_fleet(6, FILE);
         let release = world.release(1, &file);
@@ -126,7 +146,10 @@ mod tests {
                 records += 1;
                 world.ok(record);
                 // What a leader that fails just before the next record loses.
-                assert!(elapsed.0 - rollout.elapsed.0 <= ELAPSED_EVERY.0.max(elapsed.0 / ELAPSED_SHARE), "{elapsed:?}");
+                assert!(
+                    elapsed.0 - rollout.elapsed.0 <= ELAPSED_EVERY.0.max(elapsed.0 / ELAPSED_SHARE),
+                    "{elapsed:?}"
+                );
                 continue;
             }
             let Some(quiet) = StageClock::quiet_for(&rollout, elapsed, due) else {
@@ -158,8 +181,11 @@ mod tests {
         let (head, mut clock) = (head(), StageClock::default());
         assert_eq!(clock.elapsed(&head, Millis(100)), Millis(3000));
         assert_eq!(clock.elapsed(&head, Millis(1100)), Millis(4000));
-        let pause =
-            Pause { reason: PauseReason::Requested(Some("lunch".into())), by: Principal::system("test"), at: Timestamp(0) };
+        let pause = Pause {
+            reason: PauseReason::Requested(Some("lunch".into())),
+            by: Principal::system("test"),
+            at: Timestamp(0),
+        };
         let paused = RolloutHead { paused: Some(pause), ..head.clone() };
         assert_eq!(clock.elapsed(&paused, Millis(2000)), Millis(3000));
         assert_eq!(clock.elapsed(&paused, Millis(9000)), Millis(3000));
@@ -177,8 +203,18 @@ mod tests {
         let blocked = RolloutHead { state: RolloutState::Blocked, ..head.clone() };
         assert_eq!(clock.due_record(&blocked, elapsed, due), None);
         assert_eq!(clock.due_record(&head, elapsed, None), None);
-        let record = RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned: 0, elapsed };
+        let record = RolloutAction::RecordElapsed {
+            rollout,
+            wave: 0,
+            step: 0,
+            targets_assigned: 0,
+            elapsed,
+        };
         assert_eq!(clock.due_record(&head, elapsed, due), Some(record));
-        assert_eq!(clock.due_record(&RolloutHead { elapsed, ..head }, elapsed, due), None, "that was recorded");
+        assert_eq!(
+            clock.due_record(&RolloutHead { elapsed, ..head }, elapsed, due),
+            None,
+            "that was recorded"
+        );
     }
 }

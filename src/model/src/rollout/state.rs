@@ -1,4 +1,5 @@
-//! States, gates and verdicts of a rollout, and the sets of targets that it keeps. Knows nothing of how they are stored.
+//! States, gates and verdicts of a rollout, and the sets of targets that it keeps. Knows nothing of
+//! how they are stored.
 
 use std::fmt;
 
@@ -19,13 +20,15 @@ use crate::{
 /// How many failed targets a rollout keeps the evidence of.
 pub const FAILURES_KEPT_MAX: usize = 20;
 
-/// The time that a stage has taken is recorded when it has grown by at least this and by [`ELAPSED_SHARE`], and when a deadline is over, so
-/// that a new leader goes on from there. What was not recorded then is watched again: a bake or a deadline ends later by at most so much,
-/// and never too early. While time decides nothing, such as where a person must act, none is recorded; a deadline that matters only later
-/// may then begin anew.
+/// The time that a stage has taken is recorded when it has grown by at least this and by
+/// [`ELAPSED_SHARE`], and when a deadline is over, so that a new leader goes on from there. What
+/// was not recorded then is watched again: a bake or a deadline ends later by at most so much, and
+/// never too early. While time decides nothing, such as where a person must act, none is recorded;
+/// a deadline that matters only later may then begin anew.
 pub const ELAPSED_EVERY: Millis = Millis::from_secs(5);
 
-/// The part of the recorded time, as its divisor, by which it must have grown before it is recorded again.
+/// The part of the recorded time, as its divisor, by which it must have grown before it is recorded
+/// again.
 pub const ELAPSED_SHARE: u64 = 10;
 
 /// State of a rollout. [`RolloutState::may_become`] has the transitions.
@@ -44,7 +47,8 @@ pub enum RolloutState {
     RollingBack,
     /// Ended: the release is the environment's stable one.
     Deployed,
-    /// Ended: every target that it touched is back on the stable release, or follows when it connects again.
+    /// Ended: every target that it touched is back on the stable release, or follows when it
+    /// connects again.
     RolledBack,
     /// Ended before it changed a target.
     Canceled,
@@ -77,7 +81,10 @@ impl RolloutState {
 
     /// Whether targets are being moved to the release.
     pub fn is_forward(self) -> bool {
-        matches!(self, RolloutState::Deploying | RolloutState::CanaryCheck | RolloutState::RollingOut)
+        matches!(
+            self,
+            RolloutState::Deploying | RolloutState::CanaryCheck | RolloutState::RollingOut
+        )
     }
 
     /// Whether the state machine has a transition from this state to `next`.
@@ -85,9 +92,9 @@ impl RolloutState {
         use RolloutState::*;
         match (self, next) {
             (Blocked, Deploying | Canceled | Preempted) => true,
-            (Deploying, CanaryCheck | RollingOut | Deployed) | (CanaryCheck, RollingOut | Deployed) | (RollingOut, Deployed) => {
-                true
-            }
+            (Deploying, CanaryCheck | RollingOut | Deployed)
+            | (CanaryCheck, RollingOut | Deployed)
+            | (RollingOut, Deployed) => true,
             (from, RollingBack | Preempted | Canceled | Failed) if from.is_forward() => true,
             (RollingBack, RolledBack | Failed | Preempted) => true,
             _ => false,
@@ -123,7 +130,8 @@ impl fmt::Display for RolloutState {
 pub enum Purpose {
     /// Moves to a release wave by wave, each judged by its gates.
     Deploy,
-    /// Returns to an earlier release at a person's request: skips bakes, ignores freezes, and takes the place of the rollout at work.
+    /// Returns to an earlier release at a person's request: skips bakes, ignores freezes, and takes
+    /// the place of the rollout at work.
     Rollback,
 }
 
@@ -137,30 +145,36 @@ impl Purpose {
     }
 }
 
-/// Settings by which the waves are changed and judged: those of the pipeline file, within the limits of the environment's policy.
+/// Settings by which the waves are changed and judged: those of the pipeline file, within the
+/// limits of the environment's policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// Whether the first wave is a canary whose bake has a state of its own.
     pub canary: bool,
-    /// Whether an instance must stop before its successor can start, so that each change costs availability.
+    /// Whether an instance must stop before its successor can start, so that each change costs
+    /// availability.
     pub in_place: bool,
-    /// Whether a wave is changed in batches of what may be unavailable at once, and not all at once.
+    /// Whether a wave is changed in batches of what may be unavailable at once, and not all at
+    /// once.
     pub batched: bool,
     /// How long each bake lasts.
     pub bake: Millis,
     /// How long a batch may take to converge.
     pub batch_deadline: Millis,
-    /// How long a batch may take to go back. By the releases that it goes between, of which the stable one may be the slower.
+    /// How long a batch may take to go back. By the releases that it goes between, of which the
+    /// stable one may be the slower.
     pub rollback_deadline: Millis,
     /// How many targets may be unavailable at once while rolling back.
     pub rollback_max_unavailable: u32,
-    /// Whether the release cannot be rolled back automatically: a failing verdict pauses the rollout instead.
+    /// Whether the release cannot be rolled back automatically: a failing verdict pauses the
+    /// rollout instead.
     pub irreversible: bool,
     /// Why traffic is not split between the two releases. None where it is.
     pub unsplit: Option<Unsplit>,
     /// How split traffic is judged.
     pub analysis: Analysis,
-    /// Whether a region that is unhealthy beforehand is not entered. That is so where the pipeline file names the regions.
+    /// Whether a region that is unhealthy beforehand is not entered. That is so where the pipeline
+    /// file names the regions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_regions: bool,
 }
@@ -196,7 +210,8 @@ pub struct Step {
     pub weight: Weight,
 }
 
-/// A condition that a release must meet. The first five each lead a [`Step`]; the others are checks within one.
+/// A condition that a release must meet. The first five each lead a [`Step`]; the others are checks
+/// within one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Gate {
@@ -255,7 +270,8 @@ pub enum Verdict {
     Pass,
     /// The rollout goes back, or pauses where its release is irreversible.
     Fail,
-    /// The release looks worse, but that is not proven. It loses its traffic, and the rollout waits for a person.
+    /// The release looks worse, but that is not proven. It loses its traffic, and the rollout waits
+    /// for a person.
     Suspect,
     /// Data is missing. The release keeps its traffic, and the rollout waits for a person.
     Inconclusive,
@@ -305,22 +321,25 @@ pub struct Pause {
 pub struct TargetSets {
     /// Assigned the release by this rollout.
     pub changed: RoaringBitmap,
-    /// Had no healthy instance before this rollout, or the one that it preempted, touched them, and have not been healthy since.
+    /// Had no healthy instance before this rollout, or the one that it preempted, touched them, and
+    /// have not been healthy since.
     pub down_before: RoaringBitmap,
-    /// At risk when this rollout began, because of the one that it preempted or as stragglers, and not healthy since. See
-    /// [`crate::rollout::availability`].
+    /// At risk when this rollout began, because of the one that it preempted or as stragglers, and
+    /// not healthy since. See [`crate::rollout::availability`].
     pub disturbed: RoaringBitmap,
     /// Of `changed`: run the release and are healthy.
     pub healthy: RoaringBitmap,
     /// Of `changed`: reported that they could not run the release, or are no longer healthy.
     pub failed: RoaringBitmap,
-    /// Of `changed`: had failed when a person promoted the rollout, and have not been healthy since. No gate fails by them.
+    /// Of `changed`: had failed when a person promoted the rollout, and have not been healthy
+    /// since. No gate fails by them.
     pub accepted: RoaringBitmap,
     /// Have a service without a healthy instance.
     pub not_serving: RoaringBitmap,
     /// Assigned the stable release again.
     pub reverted: RoaringBitmap,
-    /// Of `reverted`: were not restored within the rollback's deadline. The others go back all the same.
+    /// Of `reverted`: were not restored within the rollback's deadline. The others go back all the
+    /// same.
     pub given_up: RoaringBitmap,
     /// Of `reverted`: healthy on the stable release, or stopped where there is none.
     pub restored: RoaringBitmap,
@@ -328,8 +347,8 @@ pub struct TargetSets {
     pub restore_failed: RoaringBitmap,
     /// Of `changed`: planned for an earlier wave and changed with the present one.
     pub late: RoaringBitmap,
-    /// Left out of their wave, since they were lost, cordoned or without free ports. A later wave changes those that can be changed by
-    /// then, the others converge after the rollout.
+    /// Left out of their wave, since they were lost, cordoned or without free ports. A later wave
+    /// changes those that can be changed by then, the others converge after the rollout.
     pub left_out: RoaringBitmap,
 }
 
@@ -343,7 +362,8 @@ pub struct FailedTarget {
     pub at: Timestamp,
 }
 
-/// Targets that are assigned another release than the stable one, by release; `None` where they should run nothing.
+/// Targets that are assigned another release than the stable one, by release; `None` where they
+/// should run nothing.
 pub type PreviousAssignments = Vec<(Option<ReleaseId>, RoaringBitmap)>;
 
 /// Progress of one wave.
@@ -377,13 +397,15 @@ mod tests {
     #[test]
     fn rollout_state_is_an_end_or_can_be_stopped() {
         for state in RolloutState::ALL {
-            let nexts: Vec<_> = RolloutState::ALL.into_iter().filter(|next| state.may_become(*next)).collect();
+            let nexts: Vec<_> =
+                RolloutState::ALL.into_iter().filter(|next| state.may_become(*next)).collect();
             if state.is_end() {
                 assert!(nexts.is_empty(), "{state} is an end but leads to {nexts:?}");
             } else {
                 let stops = [RolloutState::RollingBack, RolloutState::Canceled];
                 assert!(
-                    state == RolloutState::RollingBack || stops.iter().any(|stop| nexts.contains(stop)),
+                    state == RolloutState::RollingBack
+                        || stops.iter().any(|stop| nexts.contains(stop)),
                     "{state} cannot be stopped"
                 );
             }

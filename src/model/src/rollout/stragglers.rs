@@ -1,7 +1,8 @@
-//! Stragglers: targets that missed a rollout in place, since they joined during it, were lost or were cordoned. They would all stop at once if
-//! they followed the new stable release when the rollout ends, or when they are uncordoned. So they keep their release and follow in steps,
-//! within the limit on unavailable targets. A rollout that begins before they have followed changes them with the others. While the
-//! stable release is quarantined, they take no step.
+//! Stragglers: targets that missed a rollout in place, since they joined during it, were lost or
+//! were cordoned. They would all stop at once if they followed the new stable release when the
+//! rollout ends, or when they are uncordoned. So they keep their release and follow in steps,
+//! within the limit on unavailable targets. A rollout that begins before they have followed changes
+//! them with the others. While the stable release is quarantined, they take no step.
 
 use roaring::RoaringBitmap;
 
@@ -19,14 +20,24 @@ use crate::{
     units::Millis,
 };
 
-/// Whether `target` serves `release`, so that it would stop when it follows the stable release in place.
-pub(crate) fn is_straggler(observed: &ObservedSets, target: u32, release: Option<&ReleaseId>) -> bool {
-    let runs =
-        |release: &ReleaseId| observed.releases.get(&Some(release.clone())).is_some_and(|targets| targets.contains(target));
+/// Whether `target` serves `release`, so that it would stop when it follows the stable release in
+/// place.
+pub(crate) fn is_straggler(
+    observed: &ObservedSets,
+    target: u32,
+    release: Option<&ReleaseId>,
+) -> bool {
+    let runs = |release: &ReleaseId| {
+        observed
+            .releases
+            .get(&Some(release.clone()))
+            .is_some_and(|targets| targets.contains(target))
+    };
     observed.serving.contains(target) && release.is_some_and(runs)
 }
 
-/// Limits on how fast the stragglers of a deployment follow its stable release, and its targets restart. The two share them.
+/// Limits on how fast the stragglers of a deployment follow its stable release, and its targets
+/// restart. The two share them.
 pub(crate) struct Pace {
     /// Targets of earlier steps that are not healthy on the stable release yet, without lost ones.
     pub at_risk: RoaringBitmap,
@@ -42,21 +53,32 @@ pub(crate) struct Pace {
 
 impl Pace {
     /// Reads the limits and the progress of earlier steps. None where there is no stable release.
-    pub fn of<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<Option<Self>, TablesError> {
+    pub fn of<T: ReadTables>(
+        tables: &T,
+        deployment: &Deployment,
+    ) -> Result<Option<Self>, TablesError> {
         let Some(stable) = &deployment.stable else { return Ok(None) };
         let Some(release) = tables.get::<Release>(&release_key(stable))? else { return Ok(None) };
-        let Some(environment) = tables.get::<Environment>(&key(deployment.environment.as_str()))? else { return Ok(None) };
+        let Some(environment) = tables.get::<Environment>(&key(deployment.environment.as_str()))?
+        else {
+            return Ok(None);
+        };
         let members = members(tables, &environment.name)?;
         let mut at_risk = &deployment.catching_up & &members;
-        at_risk -= ObservedSets::of(tables, &deployment.pipeline, &at_risk)?.settled_on(Some(stable));
+        at_risk -=
+            ObservedSets::of(tables, &deployment.pipeline, &at_risk)?.settled_on(Some(stable));
         if let Some(restart) = deployment.open_restart() {
-            at_risk |= (&restart.batch & &members) - restart.answers(tables, &deployment.pipeline)?.healthy;
+            at_risk |= (&restart.batch & &members)
+                - restart.answers(tables, &deployment.pipeline)?.healthy;
         }
         let lost = lost_of(tables, &at_risk)?;
         at_risk -= &lost;
         let deploy = release.file.deploy_to(&environment.name);
         // A restart leaves out cordoned targets, and so does traffic: its share is of the others.
-        let total = deployment.open_restart().map_or(u64::MAX, |restart| restart.total).min(environment.target_count);
+        let total = deployment
+            .open_restart()
+            .map_or(u64::MAX, |restart| restart.total)
+            .min(environment.target_count);
         let total = u32::try_from(total).unwrap_or(u32::MAX);
         Ok(Some(Self {
             at_risk,
@@ -68,8 +90,16 @@ impl Pace {
     }
 
     /// Groups `targets` by zone. Empty where targets of several zones may be at risk at once.
-    pub fn zones<T: ReadTables>(&self, tables: &T, targets: &RoaringBitmap) -> Result<Vec<RoaringBitmap>, TablesError> {
-        Ok(if self.spread_zone { by_zone(tables, targets)?.into_values().collect() } else { Vec::new() })
+    pub fn zones<T: ReadTables>(
+        &self,
+        tables: &T,
+        targets: &RoaringBitmap,
+    ) -> Result<Vec<RoaringBitmap>, TablesError> {
+        Ok(if self.spread_zone {
+            by_zone(tables, targets)?.into_values().collect()
+        } else {
+            Vec::new()
+        })
     }
 }
 
@@ -92,8 +122,9 @@ impl StepClock {
     }
 }
 
-/// The next step of a deployment's stragglers, if any can follow now. `waited` is the [`StepClock::elapsed`] of the last step. Where none can,
-/// since all have followed, are away or are cordoned, a step without targets forgets those that are healthy or late: they must not count
+/// The next step of a deployment's stragglers, if any can follow now. `waited` is the
+/// [`StepClock::elapsed`] of the last step. Where none can, since all have followed, are away or
+/// are cordoned, a step without targets forgets those that are healthy or late: they must not count
 /// against the next rollout.
 ///
 /// # Errors
@@ -103,7 +134,10 @@ pub fn next<T: ReadTables>(
     deployment: &Deployment,
     waited: Millis,
 ) -> Result<Option<EnvironmentAction>, TablesError> {
-    if !deployment.is_catching_up() || deployment.holds_stragglers() || is_taken_along(tables, deployment)? {
+    if !deployment.is_catching_up()
+        || deployment.holds_stragglers()
+        || is_taken_along(tables, deployment)?
+    {
         return Ok(None);
     }
     let Some(pace) = Pace::of(tables, deployment)? else { return Ok(None) };
@@ -113,8 +147,14 @@ pub fn next<T: ReadTables>(
     let left = &connected - cordoned_of(tables, &connected)?;
     if left.is_empty() {
         let given_up = &pace.at_risk | &pace.lost;
-        let is_over = !deployment.catching_up.is_empty() && (given_up.is_empty() || waited > pace.deadline);
-        return Ok(is_over.then_some(EnvironmentAction::CatchUp { name, pipeline, targets: left, given_up }));
+        let is_over =
+            !deployment.catching_up.is_empty() && (given_up.is_empty() || waited > pace.deadline);
+        return Ok(is_over.then_some(EnvironmentAction::CatchUp {
+            name,
+            pipeline,
+            targets: left,
+            given_up,
+        }));
     }
     let down = &left - ObservedSets::of(tables, &deployment.pipeline, &left)?.serving;
     let given_up = if waited > pace.deadline { pace.at_risk.clone() } else { RoaringBitmap::new() };
@@ -127,14 +167,24 @@ pub fn next<T: ReadTables>(
         max_unavailable: pace.max_unavailable,
         spread_zone: pace.spread_zone,
     });
-    Ok((!targets.is_empty()).then_some(EnvironmentAction::CatchUp { name, pipeline, targets, given_up }))
+    Ok((!targets.is_empty()).then_some(EnvironmentAction::CatchUp {
+        name,
+        pipeline,
+        targets,
+        given_up,
+    }))
 }
 
-/// Whether a rollout changes the stragglers, or is about to. A rollout that is blocked by a freeze does not.
-pub(super) fn is_taken_along<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<bool, TablesError> {
+/// Whether a rollout changes the stragglers, or is about to. A rollout that is blocked by a freeze
+/// does not.
+pub(super) fn is_taken_along<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<bool, TablesError> {
     if deployment.running_rollout().is_some() {
         return Ok(true);
     }
     let environment: Option<Environment> = tables.get(&key(deployment.environment.as_str()))?;
-    Ok(deployment.next.is_some() && environment.is_some_and(|environment| environment.frozen.is_none()))
+    Ok(deployment.next.is_some()
+        && environment.is_some_and(|environment| environment.frozen.is_none()))
 }

@@ -1,5 +1,6 @@
-//! The targets that count for and against the present wave, as both the decision on a verdict and its application count them. Knows nothing
-//! of connections and deadlines; the caller says which targets are overdue.
+//! The targets that count for and against the present wave, as both the decision on a verdict and
+//! its application count them. Knows nothing of connections and deadlines; the caller says which
+//! targets are overdue.
 
 use roaring::RoaringBitmap;
 
@@ -22,7 +23,8 @@ pub struct WaveTally {
     pub failed: RoaringBitmap,
     /// Of `failed`: not healthy within the deadline.
     pub overdue: RoaringBitmap,
-    /// Of `failed`: count against `max_failures`, since they served before and nobody promoted the rollout past their failures.
+    /// Of `failed`: count against `max_failures`, since they served before and nobody promoted the
+    /// rollout past their failures.
     pub counted: RoaringBitmap,
     /// The most `counted` targets with which the wave can pass.
     pub max_failures: u64,

@@ -8,7 +8,8 @@ use crate::{
     units::Timestamp,
 };
 
-/// The command that stops the warm release of `pipeline` that is due first, with its time. None if no environment keeps one.
+/// The command that stops the warm release of `pipeline` that is due first, with its time. None if
+/// no environment keeps one.
 ///
 /// # Errors
 /// When state cannot be read.
@@ -18,7 +19,10 @@ pub fn next_warm_stop<T: ReadTables>(
 ) -> Result<Option<(Timestamp, EnvironmentAction)>, TablesError> {
     let stop = |Deployment { environment: name, pipeline, split, .. }| {
         let split = split?;
-        Some((split.warm_until()?, EnvironmentAction::StopWarmRelease { name, pipeline, rollout: split.rollout }))
+        Some((
+            split.warm_until()?,
+            EnvironmentAction::StopWarmRelease { name, pipeline, rollout: split.rollout },
+        ))
     };
     Ok(deployments_of(tables, pipeline)?.into_iter().filter_map(stop).min_by_key(|(at, _)| *at))
 }

@@ -1,6 +1,6 @@
-//! Derives a whole route table from state, for tests and the simulation, which compare it with what servers keep up to date: the healthy
-//! instances of every service that has a port. Instances of cordoned and lost targets are left out as
-//! [`RoutedStandings`] says.
+//! Derives a whole route table from state, for tests and the simulation, which compare it with what
+//! servers keep up to date: the healthy instances of every service that has a port. Instances of
+//! cordoned and lost targets are left out as [`RoutedStandings`] says.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,10 @@ use crate::{
     pipeline_file::Service,
     release::{Release, release_key},
     rollout::{Deployment, RolloutHead, assignment::StateVersion},
-    routing::table::{Instance, InstanceState as Routed, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing},
+    routing::table::{
+        Instance, InstanceState as Routed, RouteTable, RoutedStandings, ServiceKey, ServiceRoute,
+        Standing,
+    },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, TablesError, key},
 };
 
@@ -47,14 +50,25 @@ fn routes_of<T: ReadTables>(
     lost: &RoaringBitmap,
     applied: u64,
 ) -> Result<Vec<(ServiceKey, Arc<ServiceRoute>)>, TablesError> {
-    let rollout: Option<RolloutHead> = deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
-    // The services of both releases are routed, so that one which the new release drops is served until its last instance is gone.
-    let present = rollout.as_ref().map(|rollout| &rollout.release).into_iter().chain(deployment.stable.as_ref());
+    let rollout: Option<RolloutHead> =
+        deployment.rollout.map(|id| tables.get(&key(id.0))).transpose()?.flatten();
+    // The services of both releases are routed, so that one which the new release drops is served
+    // until its last instance is gone.
+    let present = rollout
+        .as_ref()
+        .map(|rollout| &rollout.release)
+        .into_iter()
+        .chain(deployment.stable.as_ref());
     let mut releases = Releases::default();
     let mut names: BTreeSet<ServiceName> = BTreeSet::new();
     for id in present {
-        let services = releases.of(tables, id)?.map(|release| &release.file.service).into_iter().flatten();
-        names.extend(services.filter(|(_, service)| service.traffic_port().is_some()).map(|(name, _)| name.clone()));
+        let services =
+            releases.of(tables, id)?.map(|release| &release.file.service).into_iter().flatten();
+        names.extend(
+            services
+                .filter(|(_, service)| service.traffic_port().is_some())
+                .map(|(name, _)| name.clone()),
+        );
     }
     if names.is_empty() {
         return Ok(Vec::new());
@@ -62,7 +76,9 @@ fn routes_of<T: ReadTables>(
 
     let mut instances: BTreeMap<ServiceName, ByRelease> = BTreeMap::new();
     let members = members(tables, &deployment.environment)?;
-    for observation in tables.scan::<Observation>(&Scan::prefix(key(deployment.pipeline.as_str())), SCAN_RECORDS_MAX)? {
+    for observation in tables
+        .scan::<Observation>(&Scan::prefix(key(deployment.pipeline.as_str())), SCAN_RECORDS_MAX)?
+    {
         if !members.contains(observation.target) {
             continue;
         }
@@ -70,17 +86,22 @@ fn routes_of<T: ReadTables>(
         let own = |instance: &&InstanceObserved| instance.environment == deployment.environment;
         for instance in observation.report.instances.iter().filter(own) {
             let release = releases.of(tables, &instance.release)?;
-            let is_kept = deployment.split.as_ref().is_some_and(|split| split.keeps(&instance.service, &instance.release));
+            let is_kept = deployment
+                .split
+                .as_ref()
+                .is_some_and(|split| split.keeps(&instance.service, &instance.release));
             if let Some(route) = route(instance, &target, release, is_kept) {
                 let of_service = instances.entry(instance.service.clone()).or_default();
-                of_service
-                    .entry(instance.release.clone())
-                    .or_default()
-                    .push((route, Standing::of(target.cordoned.is_some(), lost.contains(target.index))));
+                of_service.entry(instance.release.clone()).or_default().push((
+                    route,
+                    Standing::of(target.cordoned.is_some(), lost.contains(target.index)),
+                ));
             }
         }
     }
-    let route = |name: ServiceName| service_route(deployment, &name, instances.remove(&name).unwrap_or_default(), applied);
+    let route = |name: ServiceName| {
+        service_route(deployment, &name, instances.remove(&name).unwrap_or_default(), applied)
+    };
     Ok(names.into_iter().map(route).collect())
 }
 
@@ -89,7 +110,11 @@ fn routes_of<T: ReadTables>(
 struct Releases(BTreeMap<ReleaseId, Option<Release>>);
 
 impl Releases {
-    fn of<T: ReadTables>(&mut self, tables: &T, id: &ReleaseId) -> Result<Option<&Release>, TablesError> {
+    fn of<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        id: &ReleaseId,
+    ) -> Result<Option<&Release>, TablesError> {
         if !self.0.contains_key(id) {
             self.0.insert(id.clone(), tables.get(&release_key(id))?);
         }
@@ -97,7 +122,12 @@ impl Releases {
     }
 }
 
-fn route(instance: &InstanceObserved, target: &Target, release: Option<&Release>, is_kept: bool) -> Option<Instance> {
+fn route(
+    instance: &InstanceObserved,
+    target: &Target,
+    release: Option<&Release>,
+    is_kept: bool,
+) -> Option<Instance> {
     let state = match instance.state {
         InstanceState::Serving => Routed::Serving,
         InstanceState::Draining => Routed::Draining,
@@ -110,19 +140,33 @@ fn route(instance: &InstanceObserved, target: &Target, release: Option<&Release>
     let port = named.or_else(|| instance.ports.values().next())?;
     let address = SocketAddr::new(target.info.address, *port);
     let (region, zone) = (target.info.region.clone(), target.info.zone.clone());
-    Some(Instance { target: target.info.name.clone(), region, zone, address, state, is_lost: false })
+    Some(Instance {
+        target: target.info.name.clone(),
+        region,
+        zone,
+        address,
+        state,
+        is_lost: false,
+    })
 }
 
 /// Leaves out the instances of cordoned and lost targets, by [`RoutedStandings`].
 fn reachable(by_release: ByRelease) -> BTreeMap<ReleaseId, Vec<Instance>> {
-    let serving = by_release.values().flatten().filter(|(instance, _)| instance.state == Routed::Serving);
+    let serving =
+        by_release.values().flatten().filter(|(instance, _)| instance.state == Routed::Serving);
     let routed = RoutedStandings::of(serving.map(|(_, standing)| *standing));
-    let routed = if is_enforced(Check::LastInstancesStay) { routed } else { RoutedStandings::of([Standing::InService]) };
+    let routed = if is_enforced(Check::LastInstancesStay) {
+        routed
+    } else {
+        RoutedStandings::of([Standing::InService])
+    };
     let kept = |(release, candidates): (ReleaseId, Vec<Candidate>)| {
-        let kept =
-            candidates.into_iter().filter(|(_, standing)| routed.contains(*standing) || !is_enforced(Check::LostInstancesLeave));
-        let instances: Vec<Instance> =
-            kept.map(|(instance, standing)| Instance { is_lost: standing.is_lost(), ..instance }).collect();
+        let kept = candidates.into_iter().filter(|(_, standing)| {
+            routed.contains(*standing) || !is_enforced(Check::LostInstancesLeave)
+        });
+        let instances: Vec<Instance> = kept
+            .map(|(instance, standing)| Instance { is_lost: standing.is_lost(), ..instance })
+            .collect();
         (!instances.is_empty()).then_some((release, instances))
     };
     by_release.into_iter().filter_map(kept).collect()
@@ -140,6 +184,7 @@ fn service_route(
         environment: deployment.environment.clone(),
         service: service.clone(),
     };
-    let split = deployment.split.clone().filter(|split| split.services.contains(service)).map(Arc::new);
+    let split =
+        deployment.split.clone().filter(|split| split.services.contains(service)).map(Arc::new);
     (key, Arc::new(ServiceRoute { version: applied, releases, split }))
 }

@@ -1,18 +1,21 @@
-//! The counters of a release that a gateway exports as metrics. What it sends to servers is in `traffic`.
+//! The counters of a release that a gateway exports as metrics. What it sends to servers is in
+//! `traffic`.
 
 use serde::{Deserialize, Serialize};
 
-/// Upper bounds of the latency buckets, in microseconds, each inclusive. One more bucket has the slower answers.
+/// Upper bounds of the latency buckets, in microseconds, each inclusive. One more bucket has the
+/// slower answers.
 pub const LATENCY_BOUNDS_US: [u64; 23] = [
-    250, 500, 1_000, 2_000, 3_000, 5_000, 7_500, 10_000, 15_000, 20_000, 30_000, 50_000, 75_000, 100_000, 150_000, 200_000,
-    300_000, 500_000, 1_000_000, 2_000_000, 5_000_000, 10_000_000, 30_000_000,
+    250, 500, 1_000, 2_000, 3_000, 5_000, 7_500, 10_000, 15_000, 20_000, 30_000, 50_000, 75_000,
+    100_000, 150_000, 200_000, 300_000, 500_000, 1_000_000, 2_000_000, 5_000_000, 10_000_000,
+    30_000_000,
 ];
 
 /// Number of latency buckets, including the one without a bound.
 pub const LATENCY_BUCKETS: usize = LATENCY_BOUNDS_US.len() + 1;
 
-/// Counts of attempts to get an answer from an instance. A request that was retried at another instance counts at both, so that retries
-/// do not hide a release whose instances fail.
+/// Counts of attempts to get an answer from an instance. A request that was retried at another
+/// instance counts at both, so that retries do not hide a release whose instances fail.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counts {
     /// Answers by class: 1xx, 2xx, 3xx, 4xx, 5xx.
@@ -53,7 +56,10 @@ mod tests {
             counts.count_answer(status, latency_us);
         }
         assert_eq!(counts.responses, [0, 2, 0, 1, 1]);
-        assert_eq!((counts.latency[0], counts.latency[1], counts.latency[LATENCY_BUCKETS - 1]), (2, 1, 1));
+        assert_eq!(
+            (counts.latency[0], counts.latency[1], counts.latency[LATENCY_BUCKETS - 1]),
+            (2, 1, 1)
+        );
         assert_eq!(counts.requests(), 4);
     }
 }

@@ -1,4 +1,5 @@
-//! Messages between gateways and servers: MessagePack frames on a WebSocket. Knows nothing of how routes are derived or served.
+//! Messages between gateways and servers: MessagePack frames on a WebSocket. Knows nothing of how
+//! routes are derived or served.
 
 use std::net::SocketAddr;
 
@@ -31,7 +32,8 @@ pub struct GatewayHello {
     pub state_version: StateVersion,
     /// Hash of its routes. A server with the same ones sends nothing.
     pub hash: RoutesHash,
-    /// State version of the table on its disk, by which it routes after a restart until a server answers. `None`: there is none.
+    /// State version of the table on its disk, by which it routes after a restart until a server
+    /// answers. `None`: there is none.
     #[serde(default)]
     pub saved: Option<StateVersion>,
 }
@@ -48,18 +50,20 @@ impl GatewayHello {
 pub enum GatewayToServer {
     /// The first message of a session.
     Hello(GatewayHello),
-    /// The gateway obeys the routes of this state version: it routes every request by them from now on.
+    /// The gateway obeys the routes of this state version: it routes every request by them from now
+    /// on.
     Routed { state_version: StateVersion },
-    /// The routes of this state version are on its disk: it routes by nothing older after a restart. Sent for the newest after a while, not for
-    /// each.
+    /// The routes of this state version are on its disk: it routes by nothing older after a
+    /// restart. Sent for the newest after a while, not for each.
     Saved { state_version: StateVersion },
     /// An update does not fit the gateway's routes. The server sends all routes.
     SnapshotWanted,
-    /// What it has measured of the splits that are on trial. Sent every [`TRIALS_EVERY`](super::traffic::TRIALS_EVERY) while there are
-    /// any, in as many messages as it takes to stay within the size of a frame.
+    /// What it has measured of the splits that are on trial. Sent every
+    /// [`TRIALS_EVERY`](super::traffic::TRIALS_EVERY) while there are any, in as many messages as
+    /// it takes to stay within the size of a frame.
     Trials(Vec<TrialReport>),
-    /// The requests of its last minute. Sent every [`RECENT_EVERY`](super::traffic::RECENT_EVERY) while there were any, in as many
-    /// messages as it takes.
+    /// The requests of its last minute. Sent every [`RECENT_EVERY`](super::traffic::RECENT_EVERY)
+    /// while there were any, in as many messages as it takes.
     Recent(Vec<RecentTraffic>),
     /// The gateway is alive.
     Heartbeat,
@@ -68,14 +72,15 @@ pub enum GatewayToServer {
 /// Messages of a server to a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerToGateway {
-    /// Changed routes. The next update follows once this one is acknowledged with [`GatewayToServer::Routed`].
+    /// Changed routes. The next update follows once this one is acknowledged with
+    /// [`GatewayToServer::Routed`].
     Routes(RouteUpdate),
     /// The server is alive.
     Heartbeat,
     /// The server refuses this gateway. Trying again without a change is of no use.
     Refused(Refusal),
-    /// The server is overloaded, about to stop, or behind the gateway's routes. The gateway tries another one, and this one after
-    /// `retry_after`.
+    /// The server is overloaded, about to stop, or behind the gateway's routes. The gateway tries
+    /// another one, and this one after `retry_after`.
     Busy { retry_after: Millis },
 }
 

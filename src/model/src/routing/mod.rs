@@ -1,4 +1,5 @@
-//! Routes of gateways: the table, its updates, the messages that carry them, and what gateways measure.
+//! Routes of gateways: the table, its updates, the messages that carry them, and what gateways
+//! measure.
 
 #[cfg(any(test, feature = "testing"))]
 pub mod derive;

@@ -6,7 +6,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::ids::{EnvironmentName, IdError, PipelineName, ServiceName};
 
-/// A service of a pipeline in an environment, to which gateways route. Written `shop/production/web`.
+/// A service of a pipeline in an environment, to which gateways route. Written
+/// `shop/production/web`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServiceKey {
     pub pipeline: PipelineName,
@@ -15,8 +16,9 @@ pub struct ServiceKey {
 }
 
 impl ServiceKey {
-    /// Host name under which the gateways of its environment serve this service, by itself or as the beginning of a longer one:
-    /// `web.shop.production`, so also `web.shop.production.example.com`.
+    /// Host name under which the gateways of its environment serve this service, by itself or as
+    /// the beginning of a longer one: `web.shop.production`, so also
+    /// `web.shop.production.example.com`.
     pub fn host_prefix(&self) -> String {
         format!("{}.{}.{}", self.service, self.pipeline, self.environment)
     }
@@ -26,9 +28,13 @@ impl FromStr for ServiceKey {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let error = || IdError { text: text.to_owned(), expected: "a service, written `PIPELINE/ENVIRONMENT/SERVICE`" };
+        let error = || IdError {
+            text: text.to_owned(),
+            expected: "a service, written `PIPELINE/ENVIRONMENT/SERVICE`",
+        };
         let mut parts = text.split('/');
-        let (Some(pipeline), Some(environment), Some(service), None) = (parts.next(), parts.next(), parts.next(), parts.next())
+        let (Some(pipeline), Some(environment), Some(service), None) =
+            (parts.next(), parts.next(), parts.next(), parts.next())
         else {
             return Err(error());
         };
@@ -74,7 +80,9 @@ impl ServedServices {
     pub fn contains(&self, service: &ServiceKey) -> bool {
         match self {
             ServedServices::All => true,
-            ServedServices::Environments(environments) => environments.contains(&service.environment),
+            ServedServices::Environments(environments) => {
+                environments.contains(&service.environment)
+            }
             ServedServices::Only(services) => services.contains(service),
         }
     }

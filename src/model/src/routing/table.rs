@@ -1,5 +1,5 @@
-//! The route table, which servers derive from state and by which gateways route requests. Knows nothing of sockets or of how requests are
-//! forwarded.
+//! The route table, which servers derive from state and by which gateways route requests. Knows
+//! nothing of sockets or of how requests are forwarded.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
@@ -37,7 +37,10 @@ impl From<TableParts> for RouteTable {
 
 impl RouteTable {
     /// A table of these services.
-    pub fn new(state_version: StateVersion, services: impl IntoIterator<Item = (ServiceKey, Arc<ServiceRoute>)>) -> Self {
+    pub fn new(
+        state_version: StateVersion,
+        services: impl IntoIterator<Item = (ServiceKey, Arc<ServiceRoute>)>,
+    ) -> Self {
         let mut table = Self { state_version, ..Self::default() };
         services.into_iter().for_each(|(key, route)| table.insert(key, route));
         table
@@ -68,8 +71,9 @@ impl RouteTable {
     }
 }
 
-/// Hash over the routes of a table, by which gateway and server find out whether they have the same ones: the wrapping sum of the
-/// services' hashes. Their order does not matter, and a service is replaced in constant time. Guards against loss, not against forgery.
+/// Hash over the routes of a table, by which gateway and server find out whether they have the same
+/// ones: the wrapping sum of the services' hashes. Their order does not matter, and a service is
+/// replaced in constant time. Guards against loss, not against forgery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RoutesHash(u128);
@@ -95,9 +99,11 @@ pub struct ServiceHash(u128);
 pub struct ServiceRoute {
     /// Log index of its last change. For people only, since servers may differ in it.
     pub version: u64,
-    /// Instances by release. A warm instance is among them, as serving, only while `split` names its release.
+    /// Instances by release. A warm instance is among them, as serving, only while `split` names
+    /// its release.
     pub releases: BTreeMap<ReleaseId, Vec<Instance>>,
-    /// How requests are divided between the new release and all others. Without it, all serving instances are treated alike.
+    /// How requests are divided between the new release and all others. Without it, all serving
+    /// instances are treated alike.
     pub split: Option<Arc<Split>>,
 }
 
@@ -105,7 +111,9 @@ impl ServiceRoute {
     /// Hash of this route to `key`, without its version.
     pub fn hash(&self, key: &ServiceKey) -> ServiceHash {
         // Plain fields always serialize.
-        let digest = Digest::of(&rmp_serde::to_vec(&(key, &self.releases, &self.split)).unwrap_or_default()).0;
+        let digest =
+            Digest::of(&rmp_serde::to_vec(&(key, &self.releases, &self.split)).unwrap_or_default())
+                .0;
         ServiceHash(u128::from_le_bytes(std::array::from_fn(|byte| digest[byte])))
     }
 }
@@ -114,7 +122,8 @@ impl ServiceRoute {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
     pub target: TargetName,
-    /// Region of the target. A gateway prefers instances of its own zone, and then those of its own region.
+    /// Region of the target. A gateway prefers instances of its own zone, and then those of its own
+    /// region.
     pub region: String,
     pub zone: String,
     pub address: SocketAddr,
@@ -150,9 +159,10 @@ impl Standing {
     }
 }
 
-/// The standings that a service is routed to. The best that serves it, so that cordons do not take it away. Lost targets too while they have
-/// more than half of its instances: then the network between servers and agents has likely failed, and the rest could not bear the load.
-/// Gateways eject those that are really gone. This is Envoy's panic threshold.
+/// The standings that a service is routed to. The best that serves it, so that cordons do not take
+/// it away. Lost targets too while they have more than half of its instances: then the network
+/// between servers and agents has likely failed, and the rest could not bear the load. Gateways
+/// eject those that are really gone. This is Envoy's panic threshold.
 #[derive(Debug, Clone, Copy)]
 pub struct RoutedStandings {
     best: Standing,
@@ -187,8 +197,8 @@ pub enum InstanceState {
     Draining,
 }
 
-/// Returns the names under which a service for `host` is looked up, in order: the host itself, then without its last label, and so on
-/// down to the first label.
+/// Returns the names under which a service for `host` is looked up, in order: the host itself, then
+/// without its last label, and so on down to the first label.
 pub fn host_candidates(host: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(host), |name| name.rsplit_once('.').map(|(rest, _)| rest))
 }
@@ -201,8 +211,8 @@ mod tests {
     #[test]
     fn service_is_routed_to_its_best_standing_and_to_lost_targets_that_are_the_most() {
         use Standing::*;
-        let all =
-            [(false, false), (true, false), (false, true), (true, true)].map(|(cordoned, lost)| Standing::of(cordoned, lost));
+        let all = [(false, false), (true, false), (false, true), (true, true)]
+            .map(|(cordoned, lost)| Standing::of(cordoned, lost));
         for (serving, expected) in [
             (&[InService, Cordoned, Lost, CordonedAndLost][..], &[InService][..]),
             (&[InService, InService, InService, Lost, Lost, Lost], &[InService]),
@@ -213,7 +223,11 @@ mod tests {
             (&[CordonedAndLost], &[InService, Cordoned, Lost, CordonedAndLost]),
         ] {
             let routed = RoutedStandings::of(serving.iter().copied());
-            assert_eq!(Vec::from_iter(all.into_iter().filter(|standing| routed.contains(*standing))), expected, "{serving:?}");
+            assert_eq!(
+                Vec::from_iter(all.into_iter().filter(|standing| routed.contains(*standing))),
+                expected,
+                "{serving:?}"
+            );
         }
     }
 
@@ -228,7 +242,10 @@ mod tests {
         };
         let releases = BTreeMap::from([("shop@3".parse().unwrap(), vec![instance])]);
         let route = ServiceRoute { version: 3, releases, split: None };
-        RouteTable::new(StateVersion { cluster: 1, index }, [("shop/production/web".parse().unwrap(), Arc::new(route))])
+        RouteTable::new(
+            StateVersion { cluster: 1, index },
+            [("shop/production/web".parse().unwrap(), Arc::new(route))],
+        )
     }
 
     #[test]
@@ -255,8 +272,18 @@ mod tests {
     #[test]
     fn service_key_is_written_with_slashes() {
         let key: ServiceKey = "shop/production/web".parse().unwrap();
-        assert_eq!((key.to_string().as_str(), key.host_prefix().as_str()), ("shop/production/web", "web.shop.production"));
-        for bad in ["", "shop", "shop/production", "shop/production/web/x", "shop//web", "Shop/production/web"] {
+        assert_eq!(
+            (key.to_string().as_str(), key.host_prefix().as_str()),
+            ("shop/production/web", "web.shop.production")
+        );
+        for bad in [
+            "",
+            "shop",
+            "shop/production",
+            "shop/production/web/x",
+            "shop//web",
+            "Shop/production/web",
+        ] {
             assert!(bad.parse::<ServiceKey>().is_err(), "{bad}");
         }
     }

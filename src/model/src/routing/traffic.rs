@@ -1,5 +1,6 @@
-//! What gateways measure of users' requests, and how servers add it up. Every report is cumulative, so a lost or repeated one does no harm
-//! and a new leader needs no history. Knows nothing of verdicts.
+//! What gateways measure of users' requests, and how servers add it up. Every report is cumulative,
+//! so a lost or repeated one does no harm and a new leader needs no history. Knows nothing of
+//! verdicts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,8 @@ pub const RECENT_EVERY: Millis = Millis::from_secs(2);
 /// The time that [`RecentTraffic`] covers.
 pub const RECENT_WINDOW: Millis = Millis::from_secs(60);
 
-/// What one gateway has measured of one service whose split is on trial. It is sent also when there was no request.
+/// What one gateway has measured of one service whose split is on trial. It is sent also when there
+/// was no request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialReport {
     pub service: ServiceKey,
@@ -67,7 +69,8 @@ impl TrialKey {
     }
 }
 
-/// Identifies the assessments of a rollout's present bake, for one service at the gateways of one region.
+/// Identifies the assessments of a rollout's present bake, for one service at the gateways of one
+/// region.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesKey {
     pub rollout: RolloutId,
@@ -99,14 +102,18 @@ impl TrialTraffic {
     /// Adds a report of the gateway `id`, if it is about the round `key`.
     pub fn add(&mut self, key: &TrialKey, (id, name): (&GatewayId, &str), trial: &TrialReport) {
         let ServiceKey { pipeline, environment, service } = &trial.service;
-        if (pipeline, environment, trial.rollout) != (&key.pipeline, &key.environment, key.rollout) {
+        if (pipeline, environment, trial.rollout) != (&key.pipeline, &key.environment, key.rollout)
+        {
             return;
         }
         if trial.is_fuse_blown {
             self.fuse = Some(BlownFuse { gateway: name.to_owned(), service: service.clone() });
         }
         if trial.round == key.round {
-            self.reports.entry((service.clone(), trial.region.clone())).or_default().merge(&trial.report);
+            self.reports
+                .entry((service.clone(), trial.region.clone()))
+                .or_default()
+                .merge(&trial.report);
             self.gateways.insert(id.clone());
             self.watched = self.watched.max(trial.watched);
         }
@@ -114,7 +121,10 @@ impl TrialTraffic {
 
     /// Adds what the gateways of another server have reported.
     pub fn merge(&mut self, other: Self) {
-        other.reports.into_iter().for_each(|(group, report)| self.reports.entry(group).or_default().merge(&report));
+        other
+            .reports
+            .into_iter()
+            .for_each(|(group, report)| self.reports.entry(group).or_default().merge(&report));
         self.gateways.extend(other.gateways);
         self.watched = self.watched.max(other.watched);
         self.fuse = self.fuse.take().or(other.fuse);
@@ -128,7 +138,10 @@ pub struct RecentTotals(BTreeMap<(PipelineName, EnvironmentName), BTreeMap<Relea
 impl RecentTotals {
     /// Adds the requests of one service at one gateway.
     pub fn add(&mut self, recent: &RecentTraffic) {
-        let releases = self.0.entry((recent.service.pipeline.clone(), recent.service.environment.clone())).or_default();
+        let releases = self
+            .0
+            .entry((recent.service.pipeline.clone(), recent.service.environment.clone()))
+            .or_default();
         releases.entry(recent.release.clone()).or_default().add(&recent.totals);
     }
 
@@ -136,7 +149,9 @@ impl RecentTotals {
     pub fn merge(&mut self, other: Self) {
         for (deployment, releases) in other.0 {
             let known = self.0.entry(deployment).or_default();
-            releases.into_iter().for_each(|(release, totals)| known.entry(release).or_default().add(&totals));
+            releases
+                .into_iter()
+                .for_each(|(release, totals)| known.entry(release).or_default().add(&totals));
         }
     }
 
@@ -150,15 +165,22 @@ impl RecentTotals {
         self.sum(deployment, |_| true)
     }
 
-    /// The same without releases that no longer get traffic, so that a rollback shows its effect at once.
+    /// The same without releases that no longer get traffic, so that a rollback shows its effect at
+    /// once.
     pub fn of_serving_releases(&self, deployment: &Deployment) -> Totals {
         let idle = deployment.split.as_ref().and_then(Split::idle_release);
-        let is_left = |release: &ReleaseId| deployment.is_quarantined(release) && deployment.stable.as_ref() != Some(release);
+        let is_left = |release: &ReleaseId| {
+            deployment.is_quarantined(release) && deployment.stable.as_ref() != Some(release)
+        };
         self.sum(deployment, |release| Some(release) != idle && !is_left(release))
     }
 
     fn sum(&self, deployment: &Deployment, counts: impl Fn(&ReleaseId) -> bool) -> Totals {
-        let releases = self.0.get(&(deployment.pipeline.clone(), deployment.environment.clone())).into_iter().flatten();
+        let releases = self
+            .0
+            .get(&(deployment.pipeline.clone(), deployment.environment.clone()))
+            .into_iter()
+            .flatten();
         let mut sum = Totals::default();
         releases.filter(|(release, _)| counts(release)).for_each(|(_, totals)| sum.add(totals));
         sum

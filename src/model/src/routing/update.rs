@@ -16,7 +16,8 @@ pub const UPDATE_FRAMES_MAX: usize = 256;
 /// The most bytes that an instance takes in a frame.
 const INSTANCE_BYTES_MAX: usize = 400;
 
-/// The most bytes that a service takes besides its instances and host names, and a release besides its instances.
+/// The most bytes that a service takes besides its instances and host names, and a release besides
+/// its instances.
 const ENTRY_BYTES_MAX: usize = 512;
 
 /// A change of a route table, or a whole one.
@@ -87,10 +88,18 @@ impl RouteUpdate {
         Ok(())
     }
 
-    /// Splits the update into frames of at most `bytes_max`. A service that is larger has a frame of its own.
+    /// Splits the update into frames of at most `bytes_max`. A service that is larger has a frame
+    /// of its own.
     pub fn into_frames(self, bytes_max: usize) -> Vec<RouteUpdate> {
         let (from, to, hash) = (self.from, self.to, self.hash);
-        let empty = || RouteUpdate { from, to, hash, services: BTreeMap::new(), removed: BTreeSet::new(), more: true };
+        let empty = || RouteUpdate {
+            from,
+            to,
+            hash,
+            services: BTreeMap::new(),
+            removed: BTreeSet::new(),
+            more: true,
+        };
         let (mut frames, mut frame, mut bytes) = (Vec::new(), empty(), 0);
         let mut begin_frame_for = |frame: &mut RouteUpdate, size: usize| {
             if bytes > 0 && bytes + size > bytes_max {
@@ -115,14 +124,16 @@ impl RouteUpdate {
 
 fn service_bytes_max(route: &ServiceRoute) -> usize {
     let instances: usize = route.releases.values().map(Vec::len).sum();
-    let of_split = |split: &Split| 2 + split.services.len() + split.trial().map_or(0, |trial| trial.regions.len());
+    let of_split = |split: &Split| {
+        2 + split.services.len() + split.trial().map_or(0, |trial| trial.regions.len())
+    };
     let entries = 1 + route.releases.len() + route.split.as_deref().map_or(0, of_split);
     INSTANCE_BYTES_MAX * instances + ENTRY_BYTES_MAX * entries
 }
 
 impl RouteTable {
-    /// Applies a complete `update`, and returns the services that it is about, gone ones among them. Costs what they do, not what the table
-    /// does.
+    /// Applies a complete `update`, and returns the services that it is about, gone ones among
+    /// them. Costs what they do, not what the table does.
     ///
     /// # Errors
     /// See [`UpdateError`]. The table is as it was.
@@ -202,20 +213,30 @@ mod tests {
             address: ([10, 0, 0, number], 8080).into(),
             state: InstanceState::Serving,
         };
-        let releases = BTreeMap::from([("shop@1".parse().unwrap(), (0..instances).map(instance).collect())]);
+        let releases =
+            BTreeMap::from([("shop@1".parse().unwrap(), (0..instances).map(instance).collect())]);
         Arc::new(ServiceRoute { releases, ..ServiceRoute::default() })
     }
 
     fn table(index: u64, instances: &[u8]) -> RouteTable {
-        RouteTable::new(state_version(index), (0..).zip(instances).map(|(number, count)| (key(number), route(*count))))
+        RouteTable::new(
+            state_version(index),
+            (0..).zip(instances).map(|(number, count)| (key(number), route(*count))),
+        )
     }
 
     fn change(from: &RouteTable, to: &RouteTable) -> RouteUpdate {
-        let changed = to.services().iter().filter(|(key, route)| from.services().get(*key) != Some(*route));
+        let changed =
+            to.services().iter().filter(|(key, route)| from.services().get(*key) != Some(*route));
         RouteUpdate {
             from: Some(from.state_version),
             services: changed.map(|(key, route)| (key.clone(), Arc::clone(route))).collect(),
-            removed: from.services().keys().filter(|key| !to.services().contains_key(*key)).cloned().collect(),
+            removed: from
+                .services()
+                .keys()
+                .filter(|key| !to.services().contains_key(*key))
+                .cloned()
+                .collect(),
             ..RouteUpdate::snapshot(to)
         }
     }
@@ -235,10 +256,17 @@ mod tests {
         let mut held = before.clone();
         for whole in [change(&before, &after), RouteUpdate::snapshot(&after)] {
             let wrong = RouteUpdate { hash: before.hash(), ..whole };
-            assert_eq!(held.update(wrong), Err(UpdateError::HashDiffers { to: after.state_version }));
+            assert_eq!(
+                held.update(wrong),
+                Err(UpdateError::HashDiffers { to: after.state_version })
+            );
             assert_eq!(held, before);
         }
-        assert_eq!(held.update(change(&before, &after)).unwrap(), BTreeSet::from([key(1), key(2)]), "one changed, one went");
+        assert_eq!(
+            held.update(change(&before, &after)).unwrap(),
+            BTreeSet::from([key(1), key(2)]),
+            "one changed, one went"
+        );
     }
 
     #[test]
@@ -246,14 +274,26 @@ mod tests {
         let held = table(5, &[1]);
         for offered in [table(4, &[]), table(5, &[1])] {
             let error = held.updated(change(&table(2, &[]), &offered)).unwrap_err();
-            assert_eq!(error, UpdateError::Outdated { offered: offered.state_version, current: held.state_version });
+            assert_eq!(
+                error,
+                UpdateError::Outdated {
+                    offered: offered.state_version,
+                    current: held.state_version
+                }
+            );
             assert!(!error.needs_snapshot());
         }
         assert!(held.updated(RouteUpdate::snapshot(&table(4, &[]))).is_err());
-        assert!(held.updated(RouteUpdate::snapshot(&table(5, &[]))).is_ok(), "a gateway that lost track starts over");
+        assert!(
+            held.updated(RouteUpdate::snapshot(&table(5, &[]))).is_ok(),
+            "a gateway that lost track starts over"
+        );
         let mut restored = table(1, &[]);
         restored.state_version = StateVersion { cluster: 2, index: 1 };
-        assert!(held.updated(RouteUpdate::snapshot(&restored)).is_ok(), "a restored cluster counts its log anew");
+        assert!(
+            held.updated(RouteUpdate::snapshot(&restored)).is_ok(),
+            "a restored cluster counts its log anew"
+        );
         assert!(restored.updated(RouteUpdate::snapshot(&held)).is_err());
     }
 
@@ -262,7 +302,10 @@ mod tests {
         let (before, after) = (table(3, &[1, 2]), table(5, &[1, 3]));
         let gap = table(4, &[1, 2]).updated(change(&before, &after)).unwrap_err();
         assert_eq!(gap, UpdateError::Gap { from: state_version(3), current: state_version(4) });
-        assert_eq!(gap.to_string(), "the update changes routes of state version 1.3, not the current ones, 1.4");
+        assert_eq!(
+            gap.to_string(),
+            "the update changes routes of state version 1.3, not the current ones, 1.4"
+        );
         let differs = table(3, &[2, 2]).updated(change(&before, &after)).unwrap_err();
         assert_eq!(differs, UpdateError::HashDiffers { to: state_version(5) });
         assert!(gap.needs_snapshot() && differs.needs_snapshot());
@@ -297,15 +340,24 @@ mod tests {
 
     #[test]
     fn frame_is_filled_up_to_its_limit() {
-        let update = RouteUpdate { removed: (0..5).map(key).collect(), ..RouteUpdate::snapshot(&table(9, &[])) };
-        assert_eq!(Vec::from_iter(update.into_frames(2 * ENTRY_BYTES_MAX).iter().map(|frame| frame.removed.len())), [2, 2, 1]);
+        let update = RouteUpdate {
+            removed: (0..5).map(key).collect(),
+            ..RouteUpdate::snapshot(&table(9, &[]))
+        };
+        assert_eq!(
+            Vec::from_iter(
+                update.into_frames(2 * ENTRY_BYTES_MAX).iter().map(|frame| frame.removed.len())
+            ),
+            [2, 2, 1]
+        );
     }
 
     #[test]
     fn frames_keep_their_limit_with_the_longest_names_and_many_releases_or_none() {
         let (long, bytes_max) = ("n".repeat(NAME_BYTES_MAX), 16_000);
-        let keys: Vec<ServiceKey> =
-            (0..100).map(|number| format!("{long}/{long}/{number:0NAME_BYTES_MAX$}").parse().unwrap()).collect();
+        let keys: Vec<ServiceKey> = (0..100)
+            .map(|number| format!("{long}/{long}/{number:0NAME_BYTES_MAX$}").parse().unwrap())
+            .collect();
         let release = |number: u64| format!("{long}@{number}").parse::<ReleaseId>().unwrap();
         for releases in [0, 20] {
             let releases = (1..=releases).map(|number| (release(number), Vec::new())).collect();
@@ -324,6 +376,10 @@ mod tests {
     #[test]
     fn messages_are_equal_after_messagepack() {
         let routed = GatewayToServer::Routed { state_version: state_version(7) };
-        assert_eq!(rmp_serde::from_slice::<GatewayToServer>(&rmp_serde::to_vec_named(&routed).unwrap()).unwrap(), routed);
+        assert_eq!(
+            rmp_serde::from_slice::<GatewayToServer>(&rmp_serde::to_vec_named(&routed).unwrap())
+                .unwrap(),
+            routed
+        );
     }
 }

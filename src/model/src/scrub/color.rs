@@ -1,5 +1,5 @@
-//! The codes with which programs color their output. Other escape sequences count as text: one that was cut off could otherwise swallow
-//! the first letter of a secret.
+//! The codes with which programs color their output. Other escape sequences count as text: one that
+//! was cut off could otherwise swallow the first letter of a secret.
 
 use std::borrow::Cow;
 
@@ -9,15 +9,22 @@ pub(super) const ESCAPE: u8 = 0x1b;
 /// The most bytes between `ESC [` and the letter: enough for two true colors.
 const PARAMETER_BYTES_MAX: usize = 48;
 
-/// The length of the code with which `text` begins, or 0. None if that depends on bytes that are still to come.
+/// The length of the code with which `text` begins, or 0. None if that depends on bytes that are
+/// still to come.
 pub(super) fn code_len(text: &[u8], is_last: bool) -> Option<usize> {
     let undecided = is_last.then_some(0);
     match text {
         [ESCAPE] | [ESCAPE, b'('] => undecided,
         [ESCAPE, b'(', b'B', ..] => Some(3),
         [ESCAPE, b'[', rest @ ..] => {
-            let parameters = rest.iter().take(PARAMETER_BYTES_MAX).take_while(|byte| matches!(byte, b'0'..=b';')).count();
-            rest.get(parameters).map_or(undecided, |letter| Some(if matches!(letter, b'm' | b'K') { parameters + 3 } else { 0 }))
+            let parameters = rest
+                .iter()
+                .take(PARAMETER_BYTES_MAX)
+                .take_while(|byte| matches!(byte, b'0'..=b';'))
+                .count();
+            rest.get(parameters).map_or(undecided, |letter| {
+                Some(if matches!(letter, b'm' | b'K') { parameters + 3 } else { 0 })
+            })
         }
         _ => Some(0),
     }

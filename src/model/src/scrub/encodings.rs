@@ -1,5 +1,5 @@
-//! The forms in which programs print a value. Those that only add white space, quotes or backslashes, as most of a shell's do, are not
-//! among them: matching passes over such bytes.
+//! The forms in which programs print a value. Those that only add white space, quotes or
+//! backslashes, as most of a shell's do, are not among them: matching passes over such bytes.
 
 use std::collections::BTreeSet;
 
@@ -8,12 +8,19 @@ use base64::{
     engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD},
 };
 
-/// Punctuation that is left as it is by RFC 3986, Python's `quote`, JavaScript's `encodeURIComponent`, and HTML forms.
+/// Punctuation that is left as it is by RFC 3986, Python's `quote`, JavaScript's
+/// `encodeURIComponent`, and HTML forms.
 const URL_PLAIN: [&[u8]; 4] = [b"-_.~", b"-_.~/", b"-_.~!*'()", b"-_.*"];
 
 /// The double and the single quote, as writers of XML and HTML spell them.
-const XML_QUOTES: [(&str, &str); 6] =
-    [("\"", "'"), ("&quot;", "'"), ("&quot;", "&apos;"), ("&quot;", "&#39;"), ("&quot;", "&#x27;"), ("&#34;", "&#39;")];
+const XML_QUOTES: [(&str, &str); 6] = [
+    ("\"", "'"),
+    ("&quot;", "'"),
+    ("&quot;", "&apos;"),
+    ("&quot;", "&#39;"),
+    ("&quot;", "&#x27;"),
+    ("&#34;", "&#39;"),
+];
 
 /// The value itself and each of its encodings.
 pub(super) fn forms_of(value: &[u8]) -> BTreeSet<Vec<u8>> {
@@ -22,7 +29,10 @@ pub(super) fn forms_of(value: &[u8]) -> BTreeSet<Vec<u8>> {
         let shifted = [&[0_u8; 2][..before], value].concat();
         // The characters at both ends depend on the neighbors too.
         let own = (before * 8).div_ceil(6)..shifted.len() * 8 / 6;
-        forms.extend([STANDARD_NO_PAD, URL_SAFE_NO_PAD].map(|alphabet| alphabet.encode(&shifted)[own.clone()].to_owned()));
+        forms.extend(
+            [STANDARD_NO_PAD, URL_SAFE_NO_PAD]
+                .map(|alphabet| alphabet.encode(&shifted)[own.clone()].to_owned()),
+        );
     }
     for form in URL_PLAIN.map(|plain| url(value, plain, b"0123456789ABCDEF")) {
         forms.extend([form.replace("%20", "+"), form]);
@@ -31,9 +41,15 @@ pub(super) fn forms_of(value: &[u8]) -> BTreeSet<Vec<u8>> {
     if let Ok(text) = str::from_utf8(value) {
         let json = serde_json::Value::from(text).to_string();
         // As Python and Go write it.
-        forms.extend([unicode_escaped(&json, |c| !c.is_ascii()), unicode_escaped(&json, |c| "<>&".contains(c)), json]);
+        forms.extend([
+            unicode_escaped(&json, |c| !c.is_ascii()),
+            unicode_escaped(&json, |c| "<>&".contains(c)),
+            json,
+        ]);
         let xml = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-        forms.extend(XML_QUOTES.map(|(double, single)| xml.replace('"', double).replace('\'', single)));
+        forms.extend(
+            XML_QUOTES.map(|(double, single)| xml.replace('"', double).replace('\'', single)),
+        );
     }
     forms.into_iter().map(String::into_bytes).chain([value.to_vec()]).collect()
 }
@@ -44,7 +60,10 @@ fn url(value: &[u8], plain: &[u8], digits: &[u8; 16]) -> String {
         if byte.is_ascii_alphanumeric() || plain.contains(&byte) {
             text.push(char::from(byte));
         } else {
-            text.extend([b'%', digits[usize::from(byte >> 4)], digits[usize::from(byte & 15)]].map(char::from));
+            text.extend(
+                [b'%', digits[usize::from(byte >> 4)], digits[usize::from(byte & 15)]]
+                    .map(char::from),
+            );
         }
     }
     text

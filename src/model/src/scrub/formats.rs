@@ -1,5 +1,6 @@
-//! Masks credentials that nobody declared, by their format: a keyword, which stays, and then a word that is long and varied enough.
-//! Nothing is compiled at run time, since every container starts with this filter.
+//! Masks credentials that nobody declared, by their format: a keyword, which stays, and then a word
+//! that is long and varied enough. Nothing is compiled at run time, since every container starts
+//! with this filter.
 
 use super::{
     color::{ESCAPE, code_len},
@@ -16,7 +17,12 @@ struct Format {
     kind: &'static str,
 }
 
-const fn known(keyword: &'static [u8], punctuation: &'static [u8], word_bytes_min: usize, kind: &'static str) -> Format {
+const fn known(
+    keyword: &'static [u8],
+    punctuation: &'static [u8],
+    word_bytes_min: usize,
+    kind: &'static str,
+) -> Format {
     Format { keyword, punctuation, word_bytes_min, kind }
 }
 
@@ -59,8 +65,8 @@ const FORMATS: &[Format] = &[
     known(b"swell_", b"_", 68, "swell-token"),
 ];
 
-/// For the last three bytes of keywords, from the end: a bit for each format whose keyword has that byte there. The next bit stands for
-/// [`ESCAPE`] after any two bytes.
+/// For the last three bytes of keywords, from the end: a bit for each format whose keyword has that
+/// byte there. The next bit stands for [`ESCAPE`] after any two bytes.
 static ENDINGS: [[u64; 256]; 3] = {
     let escape = 1 << FORMATS.len();
     let (mut endings, mut at) = ([[0; 256], [escape; 256], [escape; 256]], 0);
@@ -79,7 +85,8 @@ const WORD_BYTES_MAX: usize = 8 << 10;
 /// The fewest different characters of a credential. Placeholders such as `xxxx` have fewer.
 const VARIETY_MIN: u32 = 7;
 
-/// The most short words in a row in a key; with more it counts as cut off. Headers and prefixes of lines have fewer.
+/// The most short words in a row in a key; with more it counts as cut off. Headers and prefixes of
+/// lines have fewer.
 const SHORT_WORDS_MAX: u8 = 32;
 
 /// A short word of a key is masked if it has so many bytes, or follows a whole line.
@@ -141,7 +148,8 @@ impl FormatMasker {
         self.pending = rest.to_vec();
     }
 
-    /// Writes a color code, a word or a stretch of other text, and returns its length in `text`. None if it needs more input.
+    /// Writes a color code, a word or a stretch of other text, and returns its length in `text`.
+    /// None if it needs more input.
     fn step(&mut self, text: &[u8], is_last: bool, out: &mut Vec<u8>) -> Option<usize> {
         let first = *text.first()?;
         let (len, masked_as) = match (code_len(text, is_last)?, self.place) {
@@ -149,15 +157,18 @@ impl FormatMasker {
             (0, Place::AfterKeyword(format) | Place::InLongWord(format)) => {
                 let Word { len, bytes: word, is_cut } = format.word(text, is_last)?;
                 if self.hidden.touches(len, len.min(size_of::<u128>())) {
-                    // Where a value ends in the word, the rest may be the beginning of the next keyword.
+                    // Where a value ends in the word, the rest may be the beginning of the next
+                    // keyword.
                     self.recent = self.recent_after(&word, word.len());
                 }
-                let variety = word.iter().fold(0_u128, |seen, byte| seen | (1_u128 << *byte)).count_ones();
+                let variety =
+                    word.iter().fold(0_u128, |seen, byte| seen | (1_u128 << *byte)).count_ones();
                 let is_secret = match self.place {
                     Place::InLongWord(_) => !word.is_empty(),
                     _ => word.len() >= format.word_bytes_min && variety >= VARIETY_MIN,
                 };
-                self.place = if is_secret && is_cut { Place::InLongWord(format) } else { Place::Outside };
+                self.place =
+                    if is_secret && is_cut { Place::InLongWord(format) } else { Place::Outside };
                 (len, is_secret.then_some(format.kind))
             }
             (0, _) if !PEM.allows(first) => (1, None),
@@ -182,7 +193,9 @@ impl FormatMasker {
             let (len, candidates) = pass_plain_text(self.recent as u16, &text[at..]);
             self.recent = self.recent_after(&text[..at + len], len);
             at += len;
-            let Some(code) = code_len(&text[at..], is_last).filter(|_| at < text.len()) else { return at };
+            let Some(code) = code_len(&text[at..], is_last).filter(|_| at < text.len()) else {
+                return at;
+            };
             if code > 0 {
                 at += code;
                 continue;
@@ -190,20 +203,27 @@ impl FormatMasker {
             self.recent = self.recent << 8 | u128::from(text[at]);
             at += 1;
             if let Some(format) = self.keyword_at_end(at, candidates) {
-                self.place = if format.keyword == PEM.keyword { Place::InLabel(0) } else { Place::AfterKeyword(format) };
+                self.place = if format.keyword == PEM.keyword {
+                    Place::InLabel(0)
+                } else {
+                    Place::AfterKeyword(format)
+                };
                 self.recent = 0;
                 return at;
             }
         }
     }
 
-    /// The format whose keyword ends `ahead` bytes into the input, among those with a bit in `candidates`. One may follow a value directly.
+    /// The format whose keyword ends `ahead` bytes into the input, among those with a bit in
+    /// `candidates`. One may follow a value directly.
     fn keyword_at_end(&self, ahead: usize, candidates: u64) -> Option<&'static Format> {
         let without_lowest_bit = |bits: &u64| Some(bits & bits.checked_sub(1)?);
         let bits = std::iter::successors(Some(candidates), without_lowest_bit);
         let mut formats = bits.map_while(|bits| FORMATS.get(bits.trailing_zeros() as usize));
         formats.find(|format| {
-            let begins = |before: &[u8]| is_boundary(before) || self.hidden.touches(ahead, format.keyword.len() + 1);
+            let begins = |before: &[u8]| {
+                is_boundary(before) || self.hidden.touches(ahead, format.keyword.len() + 1)
+            };
             self.recent.to_be_bytes().strip_suffix(format.keyword).is_some_and(begins)
         })
     }
@@ -213,11 +233,14 @@ impl FormatMasker {
         match text.last_chunk().map(|last| u128::from_be_bytes(*last)) {
             Some(last) if len >= size_of::<u128>() => last,
             Some(last) => self.recent << (8 * len) | last & !(u128::MAX << (8 * len)),
-            None => text[text.len() - len..].iter().fold(self.recent, |recent, byte| recent << 8 | u128::from(*byte)),
+            None => text[text.len() - len..]
+                .iter()
+                .fold(self.recent, |recent, byte| recent << 8 | u128::from(*byte)),
         }
     }
 
-    /// Moves on by a word of a PEM block. True if it is a line of a private key, of which only the last is short.
+    /// Moves on by a word of a PEM block. True if it is a line of a private key, of which only the
+    /// last is short.
     fn pass_pem_word(&mut self, word: &[u8]) -> bool {
         let (place, is_secret) = match self.place {
             Place::InLabel(_) if word == b"PRIVATE" => (Place::InKey(1), false),
@@ -233,8 +256,9 @@ impl FormatMasker {
     }
 }
 
-/// The number of bytes before the first that may end a keyword or begin a color code, and the bits of [`ENDINGS`] that it has. `before` is
-/// the two bytes before `text`. Nearly all output passes only this loop, which inlined would lack registers.
+/// The number of bytes before the first that may end a keyword or begin a color code, and the bits
+/// of [`ENDINGS`] that it has. `before` is the two bytes before `text`. Nearly all output passes
+/// only this loop, which inlined would lack registers.
 #[inline(never)]
 fn pass_plain_text(before: u16, text: &[u8]) -> (usize, u64) {
     let [last, second, third] = &ENDINGS;

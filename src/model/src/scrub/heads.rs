@@ -1,9 +1,11 @@
-//! Finds the few places in a text at which one of many patterns may begin: a Bloom filter of their first bytes, with all bits of a key in one
-//! word (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters", 2007). Knows nothing of what the patterns are.
+//! Finds the few places in a text at which one of many patterns may begin: a Bloom filter of their
+//! first bytes, with all bits of a key in one word (Putze, Sanders and Singler, "Cache-, Hash- and
+//! Space-Efficient Bloom Filters", 2007). Knows nothing of what the patterns are.
 
 use std::ops::Range;
 
-/// The bytes of a pattern that are looked at. With fewer than five, a text in hex would have a candidate at every tenth byte.
+/// The bytes of a pattern that are looked at. With fewer than five, a text in hex would have a
+/// candidate at every tenth byte.
 const HEAD_BYTES_MIN: usize = 5;
 const HEAD_BYTES_MAX: usize = size_of::<u64>();
 
@@ -13,11 +15,13 @@ const STRIDE_MAX: usize = 8;
 /// The filter of a set of patterns.
 #[derive(Default)]
 pub(super) struct Heads {
-    /// A power of two of them, two to four for each key: fewer than 1 look in 700 finds a candidate in vain.
+    /// A power of two of them, two to four for each key: fewer than 1 look in 700 finds a candidate
+    /// in vain.
     words: Vec<u64>,
     /// Keeps the bytes of a head, which are no more than the shortest pattern has.
     mask: u64,
-    /// The keys of a pattern are the heads at its first so many bytes, as far as the shortest pattern allows.
+    /// The keys of a pattern are the heads at its first so many bytes, as far as the shortest
+    /// pattern allows.
     stride: usize,
 }
 
@@ -25,17 +29,29 @@ impl Heads {
     pub fn of(patterns: &[Box<[u8]>]) -> Self {
         let shortest = patterns.iter().map(|pattern| pattern.len()).min().unwrap_or_default();
         // Shorter heads allow a longer stride.
-        let head_bytes = (shortest + 1).saturating_sub(STRIDE_MAX).clamp(HEAD_BYTES_MIN, HEAD_BYTES_MAX).min(shortest);
-        let (mask, stride) = (padded(&[u8::MAX; HEAD_BYTES_MAX][..head_bytes]), (shortest - head_bytes + 1).min(STRIDE_MAX));
-        let mut heads = Self { words: vec![0; (2 * patterns.len() * stride).next_power_of_two()], mask, stride };
-        for head in patterns.iter().flat_map(|pattern| (0..stride).map(|at| padded(&pattern[at..]))) {
+        let head_bytes = (shortest + 1)
+            .saturating_sub(STRIDE_MAX)
+            .clamp(HEAD_BYTES_MIN, HEAD_BYTES_MAX)
+            .min(shortest);
+        let (mask, stride) = (
+            padded(&[u8::MAX; HEAD_BYTES_MAX][..head_bytes]),
+            (shortest - head_bytes + 1).min(STRIDE_MAX),
+        );
+        let mut heads = Self {
+            words: vec![0; (2 * patterns.len() * stride).next_power_of_two()],
+            mask,
+            stride,
+        };
+        for head in patterns.iter().flat_map(|pattern| (0..stride).map(|at| padded(&pattern[at..])))
+        {
             let (word, bits) = heads.place_of(head);
             heads.words[word] |= bits;
         }
         heads
     }
 
-    /// The first offsets in `text` at which a pattern may begin; none begins before them. Empty at the end of `text`.
+    /// The first offsets in `text` at which a pattern may begin; none begins before them. Empty at
+    /// the end of `text`.
     pub fn first_candidates(&self, text: &[u8]) -> Range<usize> {
         let mut end = self.stride;
         while end <= text.len() {

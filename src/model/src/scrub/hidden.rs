@@ -1,5 +1,6 @@
-//! The stretches of a stream that belong to known values. The second stage reads them and never writes them: a value may share the
-//! beginning of a credential that nobody declared, such as the first line of a private key.
+//! The stretches of a stream that belong to known values. The second stage reads them and never
+//! writes them: a value may share the beginning of a credential that nobody declared, such as the
+//! first line of a private key.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -35,20 +36,27 @@ impl Hidden {
 
     /// Whether all of the next `len` bytes are hidden.
     pub fn covers(&self, len: usize) -> bool {
-        self.stretches.front().is_some_and(|first| first.bytes.start == self.at && first.bytes.len() >= len)
+        self.stretches
+            .front()
+            .is_some_and(|first| first.bytes.start == self.at && first.bytes.len() >= len)
     }
 
-    /// Whether any of the `len` bytes that end `ahead` bytes from here is hidden, or lies before the stream.
+    /// Whether any of the `len` bytes that end `ahead` bytes from here is hidden, or lies before
+    /// the stream.
     pub fn touches(&self, ahead: usize, len: usize) -> bool {
         let end = self.at + ahead;
-        let last = self.stretches.partition_point(|stretch| stretch.bytes.start < end).checked_sub(1);
+        let last =
+            self.stretches.partition_point(|stretch| stretch.bytes.start < end).checked_sub(1);
         last.map_or(self.passed_to, |last| self.stretches[last].bytes.end) + len > end
     }
 
-    /// Appends `text`, the next bytes of the stream, to `out`, with replacements for what is hidden. Unless it `is_shown`, only those.
+    /// Appends `text`, the next bytes of the stream, to `out`, with replacements for what is
+    /// hidden. Unless it `is_shown`, only those.
     pub fn write(&mut self, text: &[u8], is_shown: bool, out: &mut Vec<u8>) {
         let (start, end) = (self.at, self.at + text.len());
-        let shown = |bytes: Range<usize>| if is_shown { &text[bytes.start - start..bytes.end - start] } else { &[] };
+        let shown = |bytes: Range<usize>| {
+            if is_shown { &text[bytes.start - start..bytes.end - start] } else { &[] }
+        };
         while let Some(first) = self.stretches.front_mut().filter(|first| first.bytes.start < end) {
             out.extend_from_slice(shown(self.at..first.bytes.start));
             if std::mem::take(&mut first.needs_replacement) {

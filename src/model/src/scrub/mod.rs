@@ -1,6 +1,7 @@
-//! Masks secrets in output as it streams: first the values that are known, in the usual encodings, then whatever has the format of a
-//! credential. The result does not depend on how the output was cut. This guards against accidents: whoever has a secret can print it in
-//! a form that nobody recognizes. Knows nothing of who prints.
+//! Masks secrets in output as it streams: first the values that are known, in the usual encodings,
+//! then whatever has the format of a credential. The result does not depend on how the output was
+//! cut. This guards against accidents: whoever has a secret can print it in a form that nobody
+//! recognizes. Knows nothing of who prints.
 
 mod color;
 mod encodings;
@@ -27,12 +28,14 @@ pub struct Scrubber {
 }
 
 impl Scrubber {
-    /// A filter for the known formats and for `values`, of which those shorter than six bytes are left alone.
+    /// A filter for the known formats and for `values`, of which those shorter than six bytes are
+    /// left alone.
     pub fn new(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         Self { values: ValueMasker::new(values), formats: FormatMasker::default() }
     }
 
-    /// Appends `bytes` to `out`, masked. An end that may be the beginning of a secret is retained, a few kilobytes at most.
+    /// Appends `bytes` to `out`, masked. An end that may be the beginning of a secret is retained,
+    /// a few kilobytes at most.
     pub fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         self.filter(bytes, false, out);
     }
@@ -42,7 +45,8 @@ impl Scrubber {
         self.filter(&[], true, out);
     }
 
-    /// Whether the end of a whole line is retained, since a wrapped secret may go on in the next. Flush it if none comes soon.
+    /// Whether the end of a whole line is retained, since a wrapped secret may go on in the next.
+    /// Flush it if none comes soon.
     pub fn retains_line(&self) -> bool {
         self.values.retains_line()
     }
@@ -57,7 +61,9 @@ impl Scrubber {
     fn filter(&mut self, bytes: &[u8], is_last: bool, out: &mut Vec<u8>) {
         self.values.push(bytes, is_last, &mut |part| match part {
             Part::Text(text) => self.formats.push(text),
-            Part::Secret { byte, needs_replacement } => self.formats.push_hidden(byte, needs_replacement),
+            Part::Secret { byte, needs_replacement } => {
+                self.formats.push_hidden(byte, needs_replacement)
+            }
         });
         self.formats.drain(is_last, out);
     }

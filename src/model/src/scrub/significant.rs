@@ -1,4 +1,5 @@
-//! Sorts out the *significant* bytes of output: all but color codes, white space, quotes and backslashes. Knows nothing of secrets.
+//! Sorts out the *significant* bytes of output: all but color codes, white space, quotes and
+//! backslashes. Knows nothing of secrets.
 
 use super::color::{ESCAPE, code_len};
 
@@ -23,7 +24,8 @@ pub(super) fn is_significant(byte: u8) -> bool {
 pub(super) struct Significant<'a> {
     pub text: Vec<u8>,
     raw: &'a [u8],
-    /// For each group of bytes without a color code, where it begins in `text` and in `raw`. Noting that for each byte takes twice as long.
+    /// For each group of bytes without a color code, where it begins in `text` and in `raw`. Noting
+    /// that for each byte takes twice as long.
     groups: Vec<(u32, u32)>,
     /// How far `raw` could be read: its end may be the beginning of a color code.
     end: usize,
@@ -31,7 +33,8 @@ pub(super) struct Significant<'a> {
 
 impl<'a> Significant<'a> {
     pub fn of(raw: &'a [u8], is_last: bool) -> Self {
-        let (mut text, mut groups, mut at, mut count) = (vec![0; raw.len()], Vec::with_capacity(raw.len() / GROUP_BYTES), 0, 0);
+        let (mut text, mut groups, mut at, mut count) =
+            (vec![0; raw.len()], Vec::with_capacity(raw.len() / GROUP_BYTES), 0, 0);
         while at < raw.len() {
             if raw[at] == ESCAPE {
                 let Some(code) = code_len(&raw[at..], is_last) else { break };
@@ -41,7 +44,9 @@ impl<'a> Significant<'a> {
                 }
             }
             // Groups of a fixed size need no branch and no check of bounds for each byte.
-            let has_no_escape = |group: &&[u8; GROUP_BYTES]| !group.iter().fold(false, |found, byte| found | (*byte == ESCAPE));
+            let has_no_escape = |group: &&[u8; GROUP_BYTES]| {
+                !group.iter().fold(false, |found, byte| found | (*byte == ESCAPE))
+            };
             let start = at;
             while let Some(group) = raw[at..].first_chunk().filter(has_no_escape) {
                 groups.push((count as u32, at as u32));
@@ -59,13 +64,18 @@ impl<'a> Significant<'a> {
         Self { text, raw, groups, end: at }
     }
 
-    /// The offset in the output of the byte at `at` of the text. For the end of the text, how far the output could be read.
+    /// The offset in the output of the byte at `at` of the text. For the end of the text, how far
+    /// the output could be read.
     pub fn offset(&self, at: usize) -> usize {
         if at == self.text.len() {
             return self.end;
         }
-        let (first, start) = self.groups[self.groups.partition_point(|(first, _)| *first as usize <= at) - 1];
-        (start as usize..self.end).filter(|offset| is_significant(self.raw[*offset])).nth(at - first as usize).unwrap_or(self.end)
+        let (first, start) =
+            self.groups[self.groups.partition_point(|(first, _)| *first as usize <= at) - 1];
+        (start as usize..self.end)
+            .filter(|offset| is_significant(self.raw[*offset]))
+            .nth(at - first as usize)
+            .unwrap_or(self.end)
     }
 }
 
@@ -92,7 +102,11 @@ mod tests {
     fn whole_group_is_copied_only_if_each_byte_is_significant() {
         for byte in 0..=u8::MAX {
             let expected = if is_significant(byte) { GROUP_BYTES } else { 0 };
-            assert_eq!(copy_significant(&[byte; GROUP_BYTES], &mut [0; GROUP_BYTES]), expected, "{byte}");
+            assert_eq!(
+                copy_significant(&[byte; GROUP_BYTES], &mut [0; GROUP_BYTES]),
+                expected,
+                "{byte}"
+            );
         }
     }
 
@@ -100,7 +114,12 @@ mod tests {
     #[test]
     fn groups_stay_short_after_an_escape_that_is_no_color() {
         let raw = [b"\x1b[2J".as_slice(), &[b'x'; 1000]].concat();
-        let starts: Vec<_> = Significant::of(&raw, true).groups.iter().map(|(_, at)| *at as usize).chain([raw.len()]).collect();
+        let starts: Vec<_> = Significant::of(&raw, true)
+            .groups
+            .iter()
+            .map(|(_, at)| *at as usize)
+            .chain([raw.len()])
+            .collect();
         assert!(starts.windows(2).all(|pair| pair[1] - pair[0] <= GROUP_BYTES), "{starts:?}");
     }
 
@@ -109,7 +128,10 @@ mod tests {
         assert_eq!(Significant::of(b"ab\x1b[m\x1b[mcdef", true).text, b"abcdef");
         for escapes in 0..=2 * GROUP_BYTES {
             let before = vec![ESCAPE; escapes];
-            assert_eq!(Significant::of(&[before.as_slice(), b"\x1b[m"].concat(), true).text, before);
+            assert_eq!(
+                Significant::of(&[before.as_slice(), b"\x1b[m"].concat(), true).text,
+                before
+            );
         }
     }
 }

@@ -23,7 +23,11 @@ fn scrubbed(values: &[&str], text: &str) -> String {
     let (scrubber, bytes) = (Scrubber::new(values), text.as_bytes());
     let whole = scrubber.scrub_text(text);
     for cut in 0..bytes.len() {
-        assert_eq!(streamed(&scrubber, [&bytes[..cut], &bytes[cut..]]), whole, "{text:?} cut at {cut}");
+        assert_eq!(
+            streamed(&scrubber, [&bytes[..cut], &bytes[cut..]]),
+            whole,
+            "{text:?} cut at {cut}"
+        );
     }
     assert_eq!(streamed(&scrubber, bytes.chunks(1)), whole, "{text:?} byte by byte");
     whole
@@ -54,13 +58,19 @@ fn value_is_masked_as_python_and_bash_encode_it() {
         r#"p4ß/w0rd\ +\?\>~\&\<it\'s\ \"\$x\"\>\\\(2f8K\)\*9zzQ7\!k"#,
     ];
     for form in forms {
-        assert_eq!(scrubbed(&[SECRET], &format!("is '{form}'.\n")), format!("is '{MASK}'.\n"), "{form}");
+        assert_eq!(
+            scrubbed(&[SECRET], &format!("is '{form}'.\n")),
+            format!("is '{MASK}'.\n"),
+            "{form}"
+        );
     }
 }
 
 #[test]
 fn base64_is_masked_at_each_alignment_wherever_it_is_wrapped() {
-    for (before, alphabet) in ["", "a", "a:"].into_iter().flat_map(|before| [(before, STANDARD), (before, URL_SAFE)]) {
+    for (before, alphabet) in
+        ["", "a", "a:"].into_iter().flat_map(|before| [(before, STANDARD), (before, URL_SAFE)])
+    {
         let form = alphabet.encode(format!("{before}{SECRET}\n"));
         for wrap in 0..form.len() {
             let out = scrubbed(&[SECRET], &format!("{}\n{}", &form[..wrap], &form[wrap..]));
@@ -73,7 +83,10 @@ fn base64_is_masked_at_each_alignment_wherever_it_is_wrapped() {
 fn colors_within_a_value_stay_and_do_not_hide_it() {
     let code = "\x1b[01;31m\x1b[K\x1b(B";
     for (at, _) in SECRET.char_indices().skip(1) {
-        assert_eq!(scrubbed(&[SECRET], &format!("{}{code}{}", &SECRET[..at], &SECRET[at..])), format!("{MASK}{code}"));
+        assert_eq!(
+            scrubbed(&[SECRET], &format!("{}{code}{}", &SECRET[..at], &SECRET[at..])),
+            format!("{MASK}{code}")
+        );
     }
     assert_eq!(scrubbed(&[SECRET], &format!("\x1b[{SECRET}\x1b[3")), format!("\x1b[{MASK}\x1b[3"));
 }
@@ -81,16 +94,26 @@ fn colors_within_a_value_stay_and_do_not_hide_it() {
 #[test]
 fn lines_of_a_value_are_masked_together_and_alone() {
     let value = ["first-line\n{\nsecond-line\n"];
-    assert_eq!(scrubbed(&value, "first-line\r\n  {\r\n  second-line\n"), format!("{MASK}\n").repeat(3));
+    assert_eq!(
+        scrubbed(&value, "first-line\r\n  {\r\n  second-line\n"),
+        format!("{MASK}\n").repeat(3)
+    );
     assert_eq!(scrubbed(&value, "> second-line\n> {\n"), format!("> {MASK}\n> {{\n"));
     assert_eq!(scrubbed(&value, r"$'first-line\n{\nsecond-line'"), format!("$'{MASK}'"));
-    assert_eq!(scrubbed(&["first-line\nfalse"], "it is false"), "it is false", "a short line is ordinary text");
+    assert_eq!(
+        scrubbed(&["first-line\nfalse"], "it is false"),
+        "it is false",
+        "a short line is ordinary text"
+    );
 }
 
 #[test]
 fn values_that_overlap_or_begin_alike_are_masked_whole() {
     let values = ["abcdef", "abcdefghij", "efgxyz12"];
-    assert_eq!(scrubbed(&values, "abcdefghij,abcdefgz,abcdefgxyz12"), format!("{MASK},{MASK}gz,{MASK}"));
+    assert_eq!(
+        scrubbed(&values, "abcdefghij,abcdefgz,abcdefgxyz12"),
+        format!("{MASK},{MASK}gz,{MASK}")
+    );
 }
 
 #[test]
@@ -119,16 +142,24 @@ fn known_formats_are_masked_and_named() {
         assert_eq!(scrubbed(&[], &text), format!("{keyword}[masked {kind}]\x1b[0m@"));
     }
     let key = |line: &str, last: &str| {
-        format!("-----BEGIN EC PRIVATE KEY-----\n{line}\n{line}\n{last}\n-----END EC PRIVATE KEY-----\n{}", varied(64))
+        format!(
+            "-----BEGIN EC PRIVATE KEY-----\n{line}\n{line}\n{last}\n-----END EC PRIVATE KEY-----\n{}",
+            varied(64)
+        )
     };
     assert!(!scrubbed(&[], &key(&varied(64), "12:00 INFO ShortLastLine+Q==")).contains("Short"));
-    assert_eq!(scrubbed(&[], &key(&varied(64), "x+/Q==")), key("[masked private-key]", "[masked private-key]"));
+    assert_eq!(
+        scrubbed(&[], &key(&varied(64), "x+/Q==")),
+        key("[masked private-key]", "[masked private-key]")
+    );
 }
 
 #[test]
 fn key_without_an_end_is_cut_off_by_many_short_words() {
     let line = varied(64);
-    let after = |words: usize| scrubbed(&[], &format!("-----BEGIN PRIVATE KEY-----\n{line}\n{}{line}", "a ".repeat(words)));
+    let after = |words: usize| {
+        scrubbed(&[], &format!("-----BEGIN PRIVATE KEY-----\n{line}\n{}{line}", "a ".repeat(words)))
+    };
     assert!(after(32).ends_with("a a [masked private-key]"));
     assert!(after(33).ends_with(&format!("a a {line}")));
 }
@@ -137,7 +168,10 @@ fn key_without_an_end_is_cut_off_by_many_short_words() {
 fn line_of_a_key_that_is_longer_than_eight_kibibytes_is_masked_in_parts() {
     let key = |line: &str| format!("-----BEGIN PRIVATE KEY-----\n{line}\n");
     for (len, parts) in [(8192, 1), (8193, 2)] {
-        assert_eq!(Scrubber::default().scrub_text(&key(&varied(len))), key(&"[masked private-key]".repeat(parts)));
+        assert_eq!(
+            Scrubber::default().scrub_text(&key(&varied(len))),
+            key(&"[masked private-key]".repeat(parts))
+        );
     }
 }
 
@@ -145,7 +179,11 @@ fn line_of_a_key_that_is_longer_than_eight_kibibytes_is_masked_in_parts() {
 fn token_that_is_longer_than_eight_kibibytes_is_masked_to_its_end() {
     for (len, parts) in [(8191, 1), (8192, 1), (8193, 2), (20_000, 3)] {
         let masked = format!("eyJhbGciOi{} and so on", "[masked jwt]".repeat(parts));
-        assert_eq!(Scrubber::default().scrub_text(&format!("eyJhbGciOi{} and so on", varied(len))), masked, "{len}");
+        assert_eq!(
+            Scrubber::default().scrub_text(&format!("eyJhbGciOi{} and so on", varied(len))),
+            masked,
+            "{len}"
+        );
     }
     let placeholder = format!("eyJhbGciOi{}", "x".repeat(9000));
     assert_eq!(Scrubber::default().scrub_text(&placeholder), placeholder);
@@ -160,18 +198,30 @@ fn keyword_within_a_word_that_follows_a_value_is_none() {
 #[test]
 fn replacement_is_not_taken_for_a_part_of_a_credential() {
     let word = varied(15);
-    assert_eq!(scrubbed(&["abcdef"], &format!("AKIA{word}\x1babcdef")), format!("AKIA{word}\x1b{MASK}"));
+    assert_eq!(
+        scrubbed(&["abcdef"], &format!("AKIA{word}\x1babcdef")),
+        format!("AKIA{word}\x1b{MASK}")
+    );
     let key = format!("-----BEGIN PRIVATE {} abcdef", varied(64));
-    assert_eq!(scrubbed(&["abcdef"], &key), format!("-----BEGIN PRIVATE [masked private-key] {MASK}"));
-    assert_eq!(scrubbed(&["abcdef"], &format!("xabcdefAKIA{word}0")), format!("x{MASK}AKIA[masked aws-key]"));
+    assert_eq!(
+        scrubbed(&["abcdef"], &key),
+        format!("-----BEGIN PRIVATE [masked private-key] {MASK}")
+    );
+    assert_eq!(
+        scrubbed(&["abcdef"], &format!("xabcdefAKIA{word}0")),
+        format!("x{MASK}AKIA[masked aws-key]")
+    );
 }
 
 #[test]
 fn value_does_not_hide_the_format_of_another_credential() {
     let (ours, other) = ("Zz".repeat(32), varied(64));
     for label in ["PRIVATE KEY", "OPENSSH PRIVATE KEY"] {
-        let key =
-            |line: &str| format!("-----BEGIN {label}-----\nMIIEvQIBADANBgkqhkiG9w0BAQEF{line}\n{line}\n-----END {label}-----\n");
+        let key = |line: &str| {
+            format!(
+                "-----BEGIN {label}-----\nMIIEvQIBADANBgkqhkiG9w0BAQEF{line}\n{line}\n-----END {label}-----\n"
+            )
+        };
         assert_eq!(scrubbed(&[&key(&ours)], &key(&ours)), format!("{MASK}\n").repeat(4));
         // Each length of the name cuts the value into other pieces.
         for name in (0..32).map(|len| "n".repeat(len)) {
@@ -198,7 +248,11 @@ fn value_is_masked_at_every_place_around_the_end_of_a_block() {
     let scrubber = Scrubber::new([SECRET, "'ab'cd"]);
     for before in (16 << 10) - 2 * SECRET.len()..(16 << 10) + 2 {
         let dots = ".".repeat(before);
-        assert_eq!(scrubber.scrub_text(&format!("{dots}{SECRET}.abcd")), format!("{dots}{MASK}.{MASK}"), "{before}");
+        assert_eq!(
+            scrubber.scrub_text(&format!("{dots}{SECRET}.abcd")),
+            format!("{dots}{MASK}.{MASK}"),
+            "{before}"
+        );
     }
 }
 

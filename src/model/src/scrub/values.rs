@@ -1,5 +1,6 @@
-//! Masks known values. Only significant bytes are compared, so that neither wrapping nor quoting hides a value. Long forms are matched in
-//! pieces, which bounds the work for each byte and what must be retained.
+//! Masks known values. Only significant bytes are compared, so that neither wrapping nor quoting
+//! hides a value. Long forms are matched in pieces, which bounds the work for each byte and what
+//! must be retained.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ const PIECE_BYTES_MAX: usize = 32;
 /// Beyond this much, nearly all of it white space, output is no longer retained.
 const RETAINED_BYTES_MAX: usize = 2048;
 
-/// Output is judged in blocks of this size, so that what is noted about each byte stays in a processor's cache.
+/// Output is judged in blocks of this size, so that what is noted about each byte stays in a
+/// processor's cache.
 const BLOCK_BYTES: usize = 16 << 10;
 
 /// A stretch of output after this stage.
@@ -35,7 +37,8 @@ pub(super) enum Part<'a> {
 /// The pieces of all forms of all values.
 #[derive(Default)]
 struct Patterns {
-    /// In ascending order, each after its [`sort_key`], so that a search seldom reads the pieces themselves.
+    /// In ascending order, each after its [`sort_key`], so that a search seldom reads the pieces
+    /// themselves.
     pieces: Vec<(u64, Box<[u8]>)>,
     heads: Heads,
 }
@@ -43,7 +46,8 @@ struct Patterns {
 /// The pieces of a value and of each of its lines, in all forms.
 fn pieces_of(value: &[u8]) -> Vec<Box<[u8]>> {
     let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    let lines = lines.filter(|line| *line != value && Significant::of(line, true).text.len() >= VALUE_BYTES_MIN);
+    let lines = lines
+        .filter(|line| *line != value && Significant::of(line, true).text.len() >= VALUE_BYTES_MIN);
     let mut pieces: Vec<Box<[u8]>> = Vec::new();
     for form in lines.chain((value.len() >= VALUE_BYTES_MIN).then_some(value)).flat_map(forms_of) {
         let form = Significant::of(&form, true).text;
@@ -93,13 +97,15 @@ pub(super) struct ValueMasker {
     pending: Vec<u8>,
     /// Significant bytes of the last match that are still to be left out.
     masked_left: usize,
-    /// Whether the replacement is the last text that was written, and so stands for the next masked bytes too.
+    /// Whether the replacement is the last text that was written, and so stands for the next masked
+    /// bytes too.
     is_replaced: bool,
 }
 
 impl ValueMasker {
     pub fn new(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
-        let mut pieces: Vec<_> = values.into_iter().flat_map(|value| pieces_of(value.as_ref().trim_ascii())).collect();
+        let mut pieces: Vec<_> =
+            values.into_iter().flat_map(|value| pieces_of(value.as_ref().trim_ascii())).collect();
         pieces.sort_unstable();
         pieces.dedup();
         let heads = Heads::of(&pieces);
@@ -128,9 +134,14 @@ impl ValueMasker {
         let (patterns, raw) = (Arc::clone(&self.patterns), [&self.pending[..], block].concat());
         let significant = Significant::of(&raw, is_last);
         let (text, offset) = (&significant.text, |at| significant.offset(at));
-        let is_open =
-            |at: &usize| !is_last && patterns.is_begun_by(&text[*at..]) && raw.len() - offset(*at) <= RETAINED_BYTES_MAX;
-        let decided = (text.len().saturating_sub(PIECE_BYTES_MAX)..text.len()).find(is_open).unwrap_or(text.len());
+        let is_open = |at: &usize| {
+            !is_last
+                && patterns.is_begun_by(&text[*at..])
+                && raw.len() - offset(*at) <= RETAINED_BYTES_MAX
+        };
+        let decided = (text.len().saturating_sub(PIECE_BYTES_MAX)..text.len())
+            .find(is_open)
+            .unwrap_or(text.len());
         let (mut at, mut copied, mut candidates_end) = (0, 0, 0);
         loop {
             if self.masked_left == 0 && at >= candidates_end {
@@ -144,7 +155,10 @@ impl ValueMasker {
             if masked > 0 {
                 let offset = offset(at);
                 self.copy(&raw[copied..offset], write);
-                write(Part::Secret { byte: text[at], needs_replacement: !std::mem::replace(&mut self.is_replaced, true) });
+                write(Part::Secret {
+                    byte: text[at],
+                    needs_replacement: !std::mem::replace(&mut self.is_replaced, true),
+                });
                 (copied, self.masked_left) = (offset + 1, masked - 1);
             }
             at += 1;
@@ -161,7 +175,11 @@ impl ValueMasker {
         } else {
             for &byte in between {
                 let is_shown = byte == b'\n' || is_significant(byte);
-                if is_shown { write(Part::Text(&[byte])) } else { write(Part::Secret { byte, needs_replacement: false }) }
+                if is_shown {
+                    write(Part::Text(&[byte]))
+                } else {
+                    write(Part::Secret { byte, needs_replacement: false })
+                }
             }
             self.is_replaced &= !between.contains(&b'\n');
         }

@@ -1,4 +1,5 @@
-//! Decides which version of a secret a build, a service, a server or a person gets, if any. Changes nothing.
+//! Decides which version of a secret a build, a service, a server or a person gets, if any. Changes
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,8 +39,13 @@ impl Granted {
         if let Some(reference) = &self.version.vault {
             return Ok(Content::Vault(reference.clone()));
         }
-        let sealed: Option<SealedValue> = tables.get(&SealedValue::key_of(&self.name, self.version.number))?;
-        Ok(Content::Sealed(sealed.ok_or_else(|| SecretRejection::NoVersion(self.name.clone(), self.version.number))?.bytes))
+        let sealed: Option<SealedValue> =
+            tables.get(&SealedValue::key_of(&self.name, self.version.number))?;
+        Ok(Content::Sealed(
+            sealed
+                .ok_or_else(|| SecretRejection::NoVersion(self.name.clone(), self.version.number))?
+                .bytes,
+        ))
     }
 }
 
@@ -48,7 +54,8 @@ impl Granted {
 /// # Errors
 /// When there is none.
 pub fn existing<T: ReadTables>(tables: &T, name: &SecretName) -> Result<Secret, RuleError> {
-    let secret = tables.get::<Secret>(&key(name.as_str()))?.filter(|secret| !secret.entries.is_empty());
+    let secret =
+        tables.get::<Secret>(&key(name.as_str()))?.filter(|secret| !secret.entries.is_empty());
     secret.ok_or_else(|| Rejection::NotFound(Subject::Secret(name.clone())).into())
 }
 
@@ -59,7 +66,8 @@ fn choose<'s>(
     is_pinned: impl Fn(&Version) -> bool,
 ) -> Option<(&'s Entry, &'s Version)> {
     let entries = || secret.entry(environment).into_iter().chain(secret.entry(None));
-    let versions = || entries().flat_map(|entry| entry.usable().map(move |version| (entry, version)));
+    let versions =
+        || entries().flat_map(|entry| entry.usable().map(move |version| (entry, version)));
     versions().find(|(_, version)| is_pinned(version)).or_else(|| versions().next())
 }
 
@@ -70,7 +78,8 @@ fn grant<T: ReadTables>(
     consumer: Consumer<'_>,
     is_pinned: impl Fn(&SecretName, &Version) -> bool,
 ) -> Result<Vec<Granted>, RuleError> {
-    let environment = if let Consumer::Service { environment, .. } = consumer { Some(environment) } else { None };
+    let environment =
+        if let Consumer::Service { environment, .. } = consumer { Some(environment) } else { None };
     let (mut granted, mut withheld) = (Vec::new(), BTreeMap::new());
     for (name, needs_text) in wanted {
         let secret = tables.get::<Secret>(&key(name))?.filter(|secret| !secret.entries.is_empty());
@@ -95,8 +104,13 @@ fn grant<T: ReadTables>(
 ///
 /// # Errors
 /// When it is missing or not for `purpose`.
-pub fn for_server<T: ReadTables>(tables: &T, name: &SecretName, purpose: &Purpose) -> Result<Granted, RuleError> {
-    let mut granted = grant(tables, [(name.as_str(), false)].into(), Consumer::Server(purpose), |_, _| false)?;
+pub fn for_server<T: ReadTables>(
+    tables: &T,
+    name: &SecretName,
+    purpose: &Purpose,
+) -> Result<Granted, RuleError> {
+    let mut granted =
+        grant(tables, [(name.as_str(), false)].into(), Consumer::Server(purpose), |_, _| false)?;
     granted.pop().ok_or_else(|| Rejection::NotFound(Subject::Secret(name.clone())).into())
 }
 
@@ -112,7 +126,9 @@ pub fn for_administrator<T: ReadTables>(
 ) -> Result<Granted, RuleError> {
     let secret = existing(tables, name)?;
     let version = match number {
-        Some(number) => secret.version(number).ok_or_else(|| SecretRejection::NoVersion(name.clone(), number))?,
+        Some(number) => secret
+            .version(number)
+            .ok_or_else(|| SecretRejection::NoVersion(name.clone(), number))?,
         None => choose(&secret, environment, |_| false).ok_or_else(|| no_entry(name))?.1,
     };
     Ok(Granted { name: name.clone(), version: version.clone() })
@@ -122,21 +138,31 @@ fn no_entry(name: &SecretName) -> SecretRejection {
     SecretRejection::Withheld([(name.to_string(), Withheld::Environment)].into())
 }
 
-/// Grants the live attempt of `build` the versions that were current when it was assigned. A fork's gets none.
+/// Grants the live attempt of `build` the versions that were current when it was assigned. A fork's
+/// gets none.
 ///
 /// # Errors
 /// Names all that are missing or not for this build.
-pub fn for_build<T: ReadTables>(tables: &T, build: &Build, names: &[SecretName]) -> Result<Vec<Granted>, RuleError> {
-    let Some(attempt) = build.live_attempt().filter(|_| !build.is_of_fork()) else { return Ok(Vec::new()) };
+pub fn for_build<T: ReadTables>(
+    tables: &T,
+    build: &Build,
+    names: &[SecretName],
+) -> Result<Vec<Granted>, RuleError> {
+    let Some(attempt) = build.live_attempt().filter(|_| !build.is_of_fork()) else {
+        return Ok(Vec::new());
+    };
     let wanted = names.iter().map(|name| (name.as_str(), false)).collect();
     let git_ref = proven_ref(tables, build)?;
     let consumer = Consumer::Build { pipeline: &build.pipeline, git_ref };
     grant(tables, wanted, consumer, |_, version| version.created_at <= attempt.assigned_at)
 }
 
-/// The build's ref, if the servers themselves saw the ref at the commit or an administrator vouches for it. A request may claim any
-/// ref, and an import may claim any commit too.
-pub(super) fn proven_ref<'b, T: ReadTables>(tables: &T, build: &'b Build) -> Result<Option<&'b str>, TablesError> {
+/// The build's ref, if the servers themselves saw the ref at the commit or an administrator vouches
+/// for it. A request may claim any ref, and an import may claim any commit too.
+pub(super) fn proven_ref<'b, T: ReadTables>(
+    tables: &T,
+    build: &'b Build,
+) -> Result<Option<&'b str>, TablesError> {
     let is_proven = match build.cause {
         Cause::Push | Cause::Schedule(_) => true,
         Cause::Import => build.by.role == Role::Admin,
@@ -145,11 +171,14 @@ pub(super) fn proven_ref<'b, T: ReadTables>(tables: &T, build: &'b Build) -> Res
     Ok((is_proven && !build.is_of_fork()).then_some(build.git_ref.as_str()))
 }
 
-/// The secrets of a release's services and tasks, each with whether it must be text, as the value of a variable.
+/// The secrets of a release's services and tasks, each with whether it must be text, as the value
+/// of a variable.
 pub(super) fn named_by(release: &Release) -> BTreeMap<&str, bool> {
     let mut named = BTreeMap::<&str, bool>::new();
     let of_tasks = release.file.task.values().flat_map(|task| task.secrets.values());
-    for used in release.file.service.values().flat_map(|service| service.secrets.values()).chain(of_tasks) {
+    for used in
+        release.file.service.values().flat_map(|service| service.secrets.values()).chain(of_tasks)
+    {
         *named.entry(used.name()).or_default() |= matches!(used, SecretUse::Value(_));
     }
     named
@@ -161,22 +190,33 @@ pub(super) fn for_release<T: ReadTables>(
     environment: &EnvironmentName,
     record: &ReleaseSecrets,
 ) -> Result<Vec<Granted>, RuleError> {
-    let consumer = Consumer::Service { pipeline: &release.id.pipeline, git_ref: record.git_ref.as_deref(), environment };
-    grant(tables, named_by(release), consumer, |name, version| record.pinned(environment, name) == Some(version.number))
+    let consumer = Consumer::Service {
+        pipeline: &release.id.pipeline,
+        git_ref: record.git_ref.as_deref(),
+        environment,
+    };
+    grant(tables, named_by(release), consumer, |name, version| {
+        record.pinned(environment, name) == Some(version.number)
+    })
 }
 
 /// The releases that `deployment` assigns to any target now.
-pub(super) fn assigned_releases<T: ReadTables>(tables: &T, deployment: &Deployment) -> Result<BTreeSet<ReleaseId>, TablesError> {
+pub(super) fn assigned_releases<T: ReadTables>(
+    tables: &T,
+    deployment: &Deployment,
+) -> Result<BTreeSet<ReleaseId>, TablesError> {
     let retained = deployment.retained.iter().filter_map(|(release, _)| release.clone());
     let mut releases: BTreeSet<ReleaseId> = retained.chain(deployment.stable.clone()).collect();
-    if let Some(head) = deployment.rollout.map(|id| tables.get::<RolloutHead>(&key(id.0))).transpose()?.flatten() {
+    if let Some(head) =
+        deployment.rollout.map(|id| tables.get::<RolloutHead>(&key(id.0))).transpose()?.flatten()
+    {
         releases.extend(head.before_releases.into_iter().flatten().chain([head.release]));
     }
     Ok(releases)
 }
 
-/// Grants an `agent` the versions of a release. None unless its target is a member of `environment` and the environment runs the
-/// release. Reads the same few records in any fleet.
+/// Grants an `agent` the versions of a release. None unless its target is a member of `environment`
+/// and the environment runs the release. Reads the same few records in any fleet.
 ///
 /// # Errors
 /// Names all that were removed or forbidden since the rollout.
@@ -187,24 +227,38 @@ pub fn for_target<T: ReadTables>(
     id: &ReleaseId,
 ) -> Result<Option<Vec<Granted>>, RuleError> {
     let Some(index) = target_of(tables, agent)? else { return Ok(None) };
-    let Some(deployment) = tables.get::<Deployment>(&deployment_key(environment, &id.pipeline))? else { return Ok(None) };
-    if !is_member(tables, environment, index)? || !assigned_releases(tables, &deployment)?.contains(id) {
+    let Some(deployment) = tables.get::<Deployment>(&deployment_key(environment, &id.pipeline))?
+    else {
+        return Ok(None);
+    };
+    if !is_member(tables, environment, index)?
+        || !assigned_releases(tables, &deployment)?.contains(id)
+    {
         return Ok(None);
     }
     let Some(release) = tables.get::<Release>(&release_key(id))? else { return Ok(None) };
-    named_in(tables, (&release, &ReleaseSecrets::load(tables, id)?), environment, release.file.service.values()).map(Some)
+    named_in(
+        tables,
+        (&release, &ReleaseSecrets::load(tables, id)?),
+        environment,
+        release.file.service.values(),
+    )
+    .map(Some)
 }
 
-/// Grants the target of `run` the versions that its task and its service name. A developer's own command is from no branch, so it gets no
-/// secret that is limited to branches, unless the developer is an operator of the environment.
+/// Grants the target of `run` the versions that its task and its service name. A developer's own
+/// command is from no branch, so it gets no secret that is limited to branches, unless the
+/// developer is an operator of the environment.
 ///
 /// # Errors
 /// Names all that were removed or forbidden since the rollout.
 pub fn for_task<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Vec<Granted>, RuleError> {
     let release: Option<Release> = tables.get(&release_key(&run.release))?;
-    let release = release.ok_or_else(|| Rejection::NotFound(Subject::Release(run.release.clone())))?;
+    let release =
+        release.ok_or_else(|| Rejection::NotFound(Subject::Release(run.release.clone())))?;
     let environment: Option<Environment> = tables.get(&key(run.environment.as_str()))?;
-    let is_operator = environment.is_some_and(|environment| environment.policy.protection.is_operator(&run.by));
+    let is_operator =
+        environment.is_some_and(|environment| environment.policy.protection.is_operator(&run.by));
     let mut record = ReleaseSecrets::load(tables, &release.id)?;
     if matches!(run.trigger, Trigger::Manual { .. }) && !is_operator {
         record.git_ref = None;
@@ -220,11 +274,18 @@ fn named_in<'s, T: ReadTables>(
     environment: &EnvironmentName,
     services: impl Iterator<Item = &'s Service>,
 ) -> Result<Vec<Granted>, RuleError> {
-    let names: BTreeSet<&str> = services.flat_map(|service| service.secrets.values()).map(SecretUse::name).collect();
+    let names: BTreeSet<&str> =
+        services.flat_map(|service| service.secrets.values()).map(SecretUse::name).collect();
     let mut wanted = named_by(release);
     wanted.retain(|name, _| names.contains(name));
-    let consumer = Consumer::Service { pipeline: &release.id.pipeline, git_ref: record.git_ref.as_deref(), environment };
-    grant(tables, wanted, consumer, |name, version| record.pinned(environment, name) == Some(version.number))
+    let consumer = Consumer::Service {
+        pipeline: &release.id.pipeline,
+        git_ref: record.git_ref.as_deref(),
+        environment,
+    };
+    grant(tables, wanted, consumer, |name, version| {
+        record.pinned(environment, name) == Some(version.number)
+    })
 }
 
 /// A revoked version that a release pins, and the one that it gets instead.
@@ -245,10 +306,17 @@ pub fn replacements<T: ReadTables>(
     environment: &EnvironmentName,
 ) -> Result<Vec<Replacement>, TablesError> {
     let mut found = Vec::new();
-    for (name, pinned) in ReleaseSecrets::load(tables, release)?.pins.remove(environment).unwrap_or_default() {
+    for (name, pinned) in
+        ReleaseSecrets::load(tables, release)?.pins.remove(environment).unwrap_or_default()
+    {
         let Some(secret) = tables.get::<Secret>(&key(name.as_str()))? else { continue };
-        let given = choose(&secret, Some(environment), |version| version.number == pinned).map(|(_, version)| version.number);
-        found.extend(given.filter(|given| *given != pinned).map(|current| Replacement { name, revoked: pinned, current }));
+        let given = choose(&secret, Some(environment), |version| version.number == pinned)
+            .map(|(_, version)| version.number);
+        found.extend(given.filter(|given| *given != pinned).map(|current| Replacement {
+            name,
+            revoked: pinned,
+            current,
+        }));
     }
     Ok(found)
 }
@@ -259,20 +327,25 @@ pub struct Usage {
     pub environment: EnvironmentName,
     pub release: ReleaseId,
     pub version: u32,
-    /// Whether a new release would get another version. False for a release that only retained targets run: no rollout would change them.
+    /// Whether a new release would get another version. False for a release that only retained
+    /// targets run: no rollout would change them.
     pub is_outdated: bool,
 }
 
-/// Lists the releases that pin `secret` and run or wait for their rollout, of the pipelines in its scopes.
+/// Lists the releases that pin `secret` and run or wait for their rollout, of the pipelines in its
+/// scopes.
 ///
 /// # Errors
 /// When state cannot be read.
 pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, TablesError> {
     let mut found = Vec::new();
-    for pipeline in secret.entries.iter().flat_map(|entry| &entry.scope.pipelines).collect::<BTreeSet<_>>() {
+    for pipeline in
+        secret.entries.iter().flat_map(|entry| &entry.scope.pipelines).collect::<BTreeSet<_>>()
+    {
         for deployment in deployments_of(tables, pipeline)? {
             let environment = &deployment.environment;
-            let current = choose(secret, Some(environment), |_| false).map(|(_, version)| version.number);
+            let current =
+                choose(secret, Some(environment), |_| false).map(|(_, version)| version.number);
             let mut coming = BTreeSet::new();
             for id in deployment.open_rollouts() {
                 coming.extend(tables.get::<RolloutHead>(&key(id.0))?.map(|head| head.release));
@@ -280,11 +353,21 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
             let mut releases = assigned_releases(tables, &deployment)?;
             releases.extend(coming.iter().cloned());
             for release in releases {
-                let Some(version) = ReleaseSecrets::load(tables, &release)?.pinned(environment, &secret.name) else { continue };
-                let counts =
-                    deployment.rollout.is_some() || deployment.stable.as_ref() == Some(&release) || coming.contains(&release);
+                let Some(version) =
+                    ReleaseSecrets::load(tables, &release)?.pinned(environment, &secret.name)
+                else {
+                    continue;
+                };
+                let counts = deployment.rollout.is_some()
+                    || deployment.stable.as_ref() == Some(&release)
+                    || coming.contains(&release);
                 let is_outdated = counts && current != Some(version);
-                found.push(Usage { environment: environment.clone(), release, version, is_outdated });
+                found.push(Usage {
+                    environment: environment.clone(),
+                    release,
+                    version,
+                    is_outdated,
+                });
             }
         }
     }
@@ -293,18 +376,33 @@ pub fn usages<T: ReadTables>(tables: &T, secret: &Secret) -> Result<Vec<Usage>, 
 
 /// Whether the release of `usage` gets the value of `environment` itself, and not the general one.
 pub(super) fn gets_value_of(secret: &Secret, usage: &Usage, environment: &EnvironmentName) -> bool {
-    let chosen = choose(secret, Some(&usage.environment), |version| version.number == usage.version);
+    let chosen =
+        choose(secret, Some(&usage.environment), |version| version.number == usage.version);
     chosen.is_some_and(|(entry, _)| entry.environment.as_ref() == Some(environment))
 }
 
-/// Refuses a changed `secret` that a `running` release would not get: a failed rollout could not go back to that.
-pub(super) fn check_still_allowed<T: ReadTables>(tables: &T, secret: &Secret, running: Vec<Usage>) -> Result<(), RuleError> {
+/// Refuses a changed `secret` that a `running` release would not get: a failed rollout could not go
+/// back to that.
+pub(super) fn check_still_allowed<T: ReadTables>(
+    tables: &T,
+    secret: &Secret,
+    running: Vec<Usage>,
+) -> Result<(), RuleError> {
     for Usage { environment, release, version: pinned, .. } in running {
         let git_ref = ReleaseSecrets::load(tables, &release)?.git_ref;
-        let consumer = Consumer::Service { pipeline: &release.pipeline, git_ref: git_ref.as_deref(), environment: &environment };
+        let consumer = Consumer::Service {
+            pipeline: &release.pipeline,
+            git_ref: git_ref.as_deref(),
+            environment: &environment,
+        };
         let chosen = choose(secret, Some(&environment), |version| version.number == pinned);
         if chosen.is_some_and(|(entry, _)| entry.scope.check(consumer).is_err()) {
-            return Err(SecretRejection::InUse { name: secret.name.clone(), pipeline: release.pipeline, environment }.into());
+            return Err(SecretRejection::InUse {
+                name: secret.name.clone(),
+                pipeline: release.pipeline,
+                environment,
+            }
+            .into());
         }
     }
     Ok(())

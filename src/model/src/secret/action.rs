@@ -11,8 +11,9 @@ use crate::{
 /// Actions on secrets. Proposed by administrators unless they say otherwise.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SecretAction {
-    /// Gives an entry a version (`secret.version-added`), another scope (`secret.edited`), or both. A new entry needs a version.
-    /// Rejected if a release that runs with it would be outside the scope.
+    /// Gives an entry a version (`secret.version-added`), another scope (`secret.edited`), or both.
+    /// A new entry needs a version. Rejected if a release that runs with it would be outside the
+    /// scope.
     Set {
         name: SecretName,
         environment: Option<EnvironmentName>,
@@ -20,11 +21,14 @@ pub enum SecretAction {
         scope: Option<Box<Scope>>,
         why: Option<String>,
     },
-    /// Destroys a version, in whose place the current one is given from now on: `secret.version-revoked`. Rejected for a current one.
+    /// Destroys a version, in whose place the current one is given from now on:
+    /// `secret.version-revoked`. Rejected for a current one.
     Revoke { name: SecretName, version: u32, why: Option<String> },
-    /// Destroys the entry of an environment, or all entries: `secret.removed`. Unless forced, rejected while a deployment uses one.
+    /// Destroys the entry of an environment, or all entries: `secret.removed`. Unless forced,
+    /// rejected while a deployment uses one.
     Remove { name: SecretName, environment: Option<EnvironmentName>, force: bool },
-    /// Records that a value is about to leave a server or be used there: `secret.read`. Proposed by that server.
+    /// Records that a value is about to leave a server or be used there: `secret.read`. Proposed by
+    /// that server.
     RecordRead {
         name: SecretName,
         version: u32,

@@ -15,7 +15,8 @@ use crate::{
     tables::{Tables, key},
 };
 
-/// The most versions of an entry, besides those that run. Older ones are dropped, and count as revoked.
+/// The most versions of an entry, besides those that run. Older ones are dropped, and count as
+/// revoked.
 pub(super) const VERSIONS_MAX: usize = 32;
 /// The most environments with values of their own for one secret.
 const ENTRIES_MAX: usize = 64;
@@ -23,12 +24,17 @@ const ENTRIES_MAX: usize = 64;
 const SCOPE_NAMES_MAX: usize = 256;
 const SCOPE_NAME_BYTES_MAX: usize = 255;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &SecretAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &SecretAction,
+) -> Result<Subject, RuleError> {
     let secret = match action {
         SecretAction::Set { name, environment, version, scope, why } => {
-            let new = || Secret { name: name.clone(), entries: Vec::new(), last_version: 0, revision: 0 };
+            let new =
+                || Secret { name: name.clone(), entries: Vec::new(), last_version: 0, revision: 0 };
             let mut secret = context.tables.get(&key(name.as_str()))?.unwrap_or_else(new);
-            let place = find_or_add_entry(context, &mut secret, environment.as_ref(), version.is_some())?;
+            let place =
+                find_or_add_entry(context, &mut secret, environment.as_ref(), version.is_some())?;
             if let Some(version) = version {
                 add_version(context, &mut secret, place, version, why.as_ref())?;
             }
@@ -39,15 +45,24 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &SecretActi
             }
             secret
         }
-        SecretAction::Revoke { name, version, why } => revoke(context, name, *version, why.as_ref())?,
-        SecretAction::Remove { name, environment, force } => remove(context, name, environment.as_ref(), *force)?,
+        SecretAction::Revoke { name, version, why } => {
+            revoke(context, name, *version, why.as_ref())?
+        }
+        SecretAction::Remove { name, environment, force } => {
+            remove(context, name, environment.as_ref(), *force)?
+        }
         SecretAction::RecordRead { name, version, user, why } => {
             existing(context.tables, name)?
                 .version(*version)
                 .ok_or_else(|| SecretRejection::NoVersion(name.clone(), *version))?;
-            let event = context.event(Subject::Secret(name.clone()), EventKind::SecretRead).data(DataKey::Version, version);
+            let event = context
+                .event(Subject::Secret(name.clone()), EventKind::SecretRead)
+                .data(DataKey::Version, version);
             event
-                .data(DataKey::Purpose, user.as_ref().map_or_else(|| "reveal".to_owned(), Subject::to_string))
+                .data(
+                    DataKey::Purpose,
+                    user.as_ref().map_or_else(|| "reveal".to_owned(), Subject::to_string),
+                )
                 .why_given(why.as_ref());
             return Ok(Subject::Secret(name.clone()));
         }
@@ -65,19 +80,33 @@ fn find_or_add_entry<T: Tables>(
     environment: Option<&EnvironmentName>,
     has_value: bool,
 ) -> Result<usize, RuleError> {
-    if let Some(place) = secret.entries.iter().position(|entry| entry.environment.as_ref() == environment) {
+    if let Some(place) =
+        secret.entries.iter().position(|entry| entry.environment.as_ref() == environment)
+    {
         return Ok(place);
     }
     environment.map(|name| context.environment(name)).transpose()?;
     if !has_value {
-        return Err(invalid("value", "there is none to keep; give one, or name the environment that has one"));
+        return Err(invalid(
+            "value",
+            "there is none to keep; give one, or name the environment that has one",
+        ));
     }
     if secret.entries.len() >= ENTRIES_MAX {
-        return Err(invalid("environment", format!("a secret has values for at most {ENTRIES_MAX}")));
+        return Err(invalid(
+            "environment",
+            format!("a secret has values for at most {ENTRIES_MAX}"),
+        ));
     }
     // The services that had the general value get this one in its place.
-    let general = secret.entry(None).map(|entry| entry.scope.clone()).filter(|scope| scope.services);
-    let scope = Scope { builds: false, webhooks: false, hosts: Default::default(), ..general.unwrap_or_default() };
+    let general =
+        secret.entry(None).map(|entry| entry.scope.clone()).filter(|scope| scope.services);
+    let scope = Scope {
+        builds: false,
+        webhooks: false,
+        hosts: Default::default(),
+        ..general.unwrap_or_default()
+    };
     secret.entries.push(Entry { environment: environment.cloned(), scope, versions: Vec::new() });
     Ok(secret.entries.len() - 1)
 }
@@ -89,18 +118,36 @@ fn add_version<T: Tables>(
     new: &NewVersion,
     why: Option<&String>,
 ) -> Result<(), RuleError> {
-    let running = if secret.entries[place].versions.len() < VERSIONS_MAX { Vec::new() } else { usages(context.tables, secret)? };
+    let running = if secret.entries[place].versions.len() < VERSIONS_MAX {
+        Vec::new()
+    } else {
+        usages(context.tables, secret)?
+    };
     secret.last_version += 1;
     let (name, number, entry) = (&secret.name, secret.last_version, &mut secret.entries[place]);
     let vault = match &new.content {
         Content::Vault(reference) => Some(reference.clone()),
         Content::Sealed(bytes) => {
-            context.tables.put(&SealedValue { name: name.clone(), version: number, bytes: bytes.clone() })?;
+            context.tables.put(&SealedValue {
+                name: name.clone(),
+                version: number,
+                bytes: bytes.clone(),
+            })?;
             None
         }
     };
     let by = context.principal.clone();
-    entry.versions.insert(0, Version { number, vault, is_text: new.is_text, by, created_at: context.at, revoked_at: None });
+    entry.versions.insert(
+        0,
+        Version {
+            number,
+            vault,
+            is_text: new.is_text,
+            by,
+            created_at: context.at,
+            revoked_at: None,
+        },
+    );
     for old in entry.versions.split_off(entry.versions.len().min(VERSIONS_MAX)) {
         if running.iter().any(|usage| usage.version == old.number) {
             entry.versions.push(old);
@@ -108,7 +155,9 @@ fn add_version<T: Tables>(
             context.tables.delete::<SealedValue>(&SealedValue::key_of(name, old.number))?;
         }
     }
-    event_of(context, name, entry, EventKind::SecretVersionAdded).data(DataKey::Version, number).why_given(why);
+    event_of(context, name, entry, EventKind::SecretVersionAdded)
+        .data(DataKey::Version, number)
+        .why_given(why);
     Ok(())
 }
 
@@ -119,25 +168,39 @@ fn set_scope<T: Tables>(
     scope: &Scope,
     why: Option<&String>,
 ) -> Result<(), RuleError> {
-    let is_word =
-        |text: &str| (1..=SCOPE_NAME_BYTES_MAX).contains(&text.len()) && !text.contains(|c: char| c == ' ' || c.is_control());
+    let is_word = |text: &str| {
+        (1..=SCOPE_NAME_BYTES_MAX).contains(&text.len())
+            && !text.contains(|c: char| c == ' ' || c.is_control())
+    };
     let has_other_uses = scope.builds || scope.webhooks || !scope.hosts.is_empty();
-    let is_too_large = scope.pipelines.len() + scope.branches.len() + scope.hosts.len() > SCOPE_NAMES_MAX;
+    let is_too_large =
+        scope.pipelines.len() + scope.branches.len() + scope.hosts.len() > SCOPE_NAMES_MAX;
     let mistakes = [
-        (is_too_large, "it names too many pipelines, branches and hosts; divide them among several secrets"),
         (
-            !scope.branches.iter().all(|branch| is_word(branch) && !branch.strip_suffix('*').unwrap_or(branch).contains('*')),
+            is_too_large,
+            "it names too many pipelines, branches and hosts; divide them among several secrets",
+        ),
+        (
+            !scope.branches.iter().all(|branch| {
+                is_word(branch) && !branch.strip_suffix('*').unwrap_or(branch).contains('*')
+            }),
             "write branches as `main` or `release/*`",
         ),
         (
-            scope.branches.iter().any(|branch| branch.starts_with("refs/") && !branch.starts_with("refs/heads/")),
+            scope
+                .branches
+                .iter()
+                .any(|branch| branch.starts_with("refs/") && !branch.starts_with("refs/heads/")),
             "name only branches: servers do not follow tags or protect them, so a tag does not show where code is from",
         ),
         (
             !scope.hosts.iter().all(|host| is_word(host) && !host.contains(['/', '@', '*'])),
             "write hosts as `git.example` or `git.example:8443`",
         ),
-        (entry.environment.is_some() && has_other_uses, "the value of an environment is only for its services"),
+        (
+            entry.environment.is_some() && has_other_uses,
+            "the value of an environment is only for its services",
+        ),
         (
             scope.pipelines.is_empty() == (scope.services || has_other_uses),
             "name both pipelines and what they use it for: builds, services, webhooks or a host",
@@ -147,7 +210,9 @@ fn set_scope<T: Tables>(
         return Err(invalid("scope", *mistake));
     }
     if entry.scope != *scope {
-        event_of(context, name, entry, EventKind::SecretEdited).moved(&entry.scope, scope).why_given(why);
+        event_of(context, name, entry, EventKind::SecretEdited)
+            .moved(&entry.scope, scope)
+            .why_given(why);
         entry.scope = scope.clone();
     }
     Ok(())
@@ -160,8 +225,9 @@ fn revoke<T: Tables>(
     why: Option<&String>,
 ) -> Result<Secret, RuleError> {
     let mut secret = existing(context.tables, name)?;
-    let found = (secret.entries.iter_mut())
-        .find_map(|entry| entry.versions.iter_mut().enumerate().find(|(_, version)| version.number == number));
+    let found = (secret.entries.iter_mut()).find_map(|entry| {
+        entry.versions.iter_mut().enumerate().find(|(_, version)| version.number == number)
+    });
     let (place, version) = found.ok_or_else(|| SecretRejection::NoVersion(name.clone(), number))?;
     if place == 0 {
         return Err(SecretRejection::Current(name.clone(), number).into());
@@ -187,8 +253,9 @@ fn remove<T: Tables>(
     if only.is_some() && secret.entry(only).is_none() {
         return Err(invalid("environment", "it has no value of its own for this secret"));
     }
-    let used =
-        usages(context.tables, &secret)?.into_iter().find(|usage| only.is_none_or(|only| gets_value_of(&secret, usage, only)));
+    let used = usages(context.tables, &secret)?
+        .into_iter()
+        .find(|usage| only.is_none_or(|only| gets_value_of(&secret, usage, only)));
     if let Some(usage) = used.filter(|_| !force) {
         return Err(SecretRejection::InUse {
             name: name.clone(),
@@ -197,8 +264,10 @@ fn remove<T: Tables>(
         }
         .into());
     }
-    let (removed, entries): (Vec<Entry>, Vec<Entry>) =
-        secret.entries.into_iter().partition(|entry| only.is_none() || entry.environment.as_ref() == only);
+    let (removed, entries): (Vec<Entry>, Vec<Entry>) = secret
+        .entries
+        .into_iter()
+        .partition(|entry| only.is_none() || entry.environment.as_ref() == only);
     for entry in &removed {
         for version in entry.usable() {
             context.tables.delete::<SealedValue>(&SealedValue::key_of(name, version.number))?;
@@ -208,7 +277,12 @@ fn remove<T: Tables>(
     Ok(Secret { entries, ..secret })
 }
 
-fn event_of<'c, T: Tables>(context: &'c mut Context<'_, T>, name: &SecretName, entry: &Entry, kind: EventKind) -> &'c mut Draft {
+fn event_of<'c, T: Tables>(
+    context: &'c mut Context<'_, T>,
+    name: &SecretName,
+    entry: &Entry,
+    kind: EventKind,
+) -> &'c mut Draft {
     let event = context.event(Subject::Secret(name.clone()), kind);
     match &entry.environment {
         Some(environment) => event.data(DataKey::Environment, environment),

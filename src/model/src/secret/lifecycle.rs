@@ -1,4 +1,5 @@
-//! Keeps secrets with the pipelines and environments that they were meant for, when those change. Each function reads every secret.
+//! Keeps secrets with the pipelines and environments that they were meant for, when those change.
+//! Each function reads every secret.
 
 use super::{
     rejection::SecretRejection,
@@ -13,25 +14,41 @@ use crate::{
     tables::{ReadTables, Scan, Tables, TablesError},
 };
 
-fn select<T: ReadTables>(tables: &T, is_wanted: impl Fn(&Secret) -> bool) -> Result<Vec<Secret>, TablesError> {
+fn select<T: ReadTables>(
+    tables: &T,
+    is_wanted: impl Fn(&Secret) -> bool,
+) -> Result<Vec<Secret>, TablesError> {
     let mut found = Vec::new();
-    tables.for_each(Scan::all(), |secret: Secret| found.extend(is_wanted(&secret).then_some(secret)))?;
+    tables.for_each(Scan::all(), |secret: Secret| {
+        found.extend(is_wanted(&secret).then_some(secret))
+    })?;
     Ok(found)
 }
 
-fn of_pipeline<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Vec<Secret>, TablesError> {
-    select(tables, |secret| secret.entries.iter().any(|entry| entry.scope.pipelines.contains(pipeline)))
+fn of_pipeline<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Vec<Secret>, TablesError> {
+    select(tables, |secret| {
+        secret.entries.iter().any(|entry| entry.scope.pipelines.contains(pipeline))
+    })
 }
 
 /// Lets only an administrator choose the source of a pipeline with secrets.
-pub(crate) fn check_new_source<T: Tables>(context: &Context<'_, T>, pipeline: &PipelineName) -> Result<(), RuleError> {
+pub(crate) fn check_new_source<T: Tables>(
+    context: &Context<'_, T>,
+    pipeline: &PipelineName,
+) -> Result<(), RuleError> {
     match of_pipeline(&*context.tables, pipeline)?.pop() {
-        Some(secret) if context.principal.role != Role::Admin => Err(SecretRejection::Source(secret.name).into()),
+        Some(secret) if context.principal.role != Role::Admin => {
+            Err(SecretRejection::Source(secret.name).into())
+        }
         _ => Ok(()),
     }
 }
 
-/// Takes a removed or renamed pipeline out of all scopes, since any developer may reuse its name, and puts its `successor` there.
+/// Takes a removed or renamed pipeline out of all scopes, since any developer may reuse its name,
+/// and puts its `successor` there.
 pub(crate) fn replace_pipeline<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
@@ -48,13 +65,16 @@ pub(crate) fn replace_pipeline<T: Tables>(
     Ok(())
 }
 
-/// Moves the entries of an environment to its new name. Entries that a removed environment left under the new name move to the old one.
+/// Moves the entries of an environment to its new name. Entries that a removed environment left
+/// under the new name move to the old one.
 pub(crate) fn rename_environment<T: Tables>(
     context: &mut Context<'_, T>,
     from: &EnvironmentName,
     to: &EnvironmentName,
 ) -> Result<(), TablesError> {
-    for mut secret in select(context.tables, |secret| secret.entry(Some(from)).or(secret.entry(Some(to))).is_some())? {
+    for mut secret in select(context.tables, |secret| {
+        secret.entry(Some(from)).or(secret.entry(Some(to))).is_some()
+    })? {
         for name in secret.entries.iter_mut().filter_map(|entry| entry.environment.as_mut()) {
             if *name == *from {
                 name.clone_from(to);
@@ -68,7 +88,11 @@ pub(crate) fn rename_environment<T: Tables>(
 }
 
 /// Gives the copy of a release in a renamed pipeline the record of the original. Reads only that.
-pub(crate) fn copy_release<T: Tables>(tables: &mut T, from: &ReleaseId, to: &ReleaseId) -> Result<(), TablesError> {
+pub(crate) fn copy_release<T: Tables>(
+    tables: &mut T,
+    from: &ReleaseId,
+    to: &ReleaseId,
+) -> Result<(), TablesError> {
     let Some(record) = tables.get::<ReleaseSecrets>(&release_key(from))? else { return Ok(()) };
     tables.put(&ReleaseSecrets { release: to.clone(), ..record })
 }

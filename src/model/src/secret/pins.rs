@@ -1,5 +1,5 @@
-//! Pins versions when a release is rolled out to an environment, and records the ref that it comes from. Secrets and protected
-//! environments go by that ref.
+//! Pins versions when a release is rolled out to an environment, and records the ref that it comes
+//! from. Secrets and protected environments go by that ref.
 
 use super::{
     access::{Granted, Replacement, proven_ref, replacements},
@@ -19,18 +19,35 @@ use crate::{
 };
 
 /// Records the ref that a new release is known to come from.
-pub(crate) fn record_ref<T: Tables>(context: &mut Context<'_, T>, build: &Build, release: &Release) -> Result<(), RuleError> {
+pub(crate) fn record_ref<T: Tables>(
+    context: &mut Context<'_, T>,
+    build: &Build,
+    release: &Release,
+) -> Result<(), RuleError> {
     let git_ref = proven_ref(context.tables, build)?.map(str::to_owned);
-    Ok(context.tables.put(&ReleaseSecrets { release: release.id.clone(), git_ref, pins: Default::default() })?)
+    Ok(context.tables.put(&ReleaseSecrets {
+        release: release.id.clone(),
+        git_ref,
+        pins: Default::default(),
+    })?)
 }
 
-/// Gives a reconfigured release the ref of `base`, unless a developer chose other settings: they decide what runs as much as code does.
-pub(crate) fn inherit_ref<T: Tables>(context: &mut Context<'_, T>, base: &ReleaseId, release: &Release) -> Result<(), RuleError> {
+/// Gives a reconfigured release the ref of `base`, unless a developer chose other settings: they
+/// decide what runs as much as code does.
+pub(crate) fn inherit_ref<T: Tables>(
+    context: &mut Context<'_, T>,
+    base: &ReleaseId,
+    release: &Release,
+) -> Result<(), RuleError> {
     if context.principal.role != Role::Admin && context.release(base)?.file != release.file {
         return Ok(());
     }
     let git_ref = ReleaseSecrets::load(context.tables, base)?.git_ref;
-    Ok(context.tables.put(&ReleaseSecrets { release: release.id.clone(), git_ref, pins: Default::default() })?)
+    Ok(context.tables.put(&ReleaseSecrets {
+        release: release.id.clone(),
+        git_ref,
+        pins: Default::default(),
+    })?)
 }
 
 /// Pins what [`decide`] has allowed. One event for each secret stands for the reads of all targets.
@@ -40,10 +57,16 @@ pub(crate) fn pin<T: Tables>(
     rollout: &RolloutHead,
     deployment: &Deployment,
 ) -> Result<(), RuleError> {
-    let Some((record, granted)) = decide(context.tables, release, &rollout.environment, Some(deployment))? else { return Ok(()) };
+    let Some((record, granted)) =
+        decide(context.tables, release, &rollout.environment, Some(deployment))?
+    else {
+        return Ok(());
+    };
     context.tables.put(&record)?;
     for Granted { name, version } in granted {
-        let event = context.event(Subject::Secret(name), EventKind::SecretGranted).data(DataKey::Version, version.number);
+        let event = context
+            .event(Subject::Secret(name), EventKind::SecretGranted)
+            .data(DataKey::Version, version.number);
         event
             .data(DataKey::Release, &release.id)
             .data(DataKey::Environment, &rollout.environment)
@@ -52,14 +75,19 @@ pub(crate) fn pin<T: Tables>(
     announce_replacements(context, rollout, &release.id)
 }
 
-/// Appends an event for each revoked version that `release` pins, in whose place the targets of `rollout` get the current one.
+/// Appends an event for each revoked version that `release` pins, in whose place the targets of
+/// `rollout` get the current one.
 pub(crate) fn announce_replacements<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &RolloutHead,
     release: &ReleaseId,
 ) -> Result<(), RuleError> {
-    for Replacement { name, revoked, current } in replacements(context.tables, release, &rollout.environment)? {
-        let event = context.event(Subject::Rollout(rollout.id), EventKind::RolloutSecretReplaced).moved(revoked, current);
+    for Replacement { name, revoked, current } in
+        replacements(context.tables, release, &rollout.environment)?
+    {
+        let event = context
+            .event(Subject::Rollout(rollout.id), EventKind::RolloutSecretReplaced)
+            .moved(revoked, current);
         event.data(DataKey::Secret, name).data(DataKey::Release, release);
     }
     Ok(())

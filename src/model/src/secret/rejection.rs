@@ -48,7 +48,11 @@ pub enum SecretRejection {
 }
 
 fn listed(withheld: &BTreeMap<String, Withheld>) -> String {
-    withheld.iter().map(|(name, why)| format!("secret `{name}` {why}")).collect::<Vec<_>>().join("; ")
+    withheld
+        .iter()
+        .map(|(name, why)| format!("secret `{name}` {why}"))
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 impl SecretRejection {

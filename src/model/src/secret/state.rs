@@ -13,7 +13,8 @@ use crate::{
     units::Timestamp,
 };
 
-/// A name with its values. It stays without entries when it is removed, so that no number ever means two versions.
+/// A name with its values. It stays without entries when it is removed, so that no number ever
+/// means two versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
     pub name: SecretName,
@@ -33,7 +34,9 @@ impl Secret {
 
     /// Finds a version that is not revoked.
     pub fn version(&self, number: u32) -> Option<&Version> {
-        self.entries.iter().find_map(|entry| entry.usable().find(|version| version.number == number))
+        self.entries
+            .iter()
+            .find_map(|entry| entry.usable().find(|version| version.number == number))
     }
 }
 
@@ -117,7 +120,8 @@ impl Record for SealedValue {
     }
 }
 
-/// The origin of a release whose services name secrets, and its versions of them. Leaves state with the release.
+/// The origin of a release whose services name secrets, and its versions of them. Leaves state with
+/// the release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseSecrets {
     pub release: ReleaseId,

@@ -25,7 +25,13 @@ fn shop() -> Scope {
 
 fn set(environment: Option<&str>, scope: Scope) -> SecretAction {
     let version = Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true });
-    SecretAction::Set { name: name("db"), environment: environment.map(name), version, scope: Some(Box::new(scope)), why: None }
+    SecretAction::Set {
+        name: name("db"),
+        environment: environment.map(name),
+        version,
+        scope: Some(Box::new(scope)),
+        why: None,
+    }
 }
 
 fn revoke(version: u32) -> SecretAction {
@@ -33,11 +39,17 @@ fn revoke(version: u32) -> SecretAction {
 }
 
 fn reconfigure(release: &ReleaseId, file: PipelineFile) -> RolloutAction {
-    RolloutAction::Reconfigure { environment: name("production"), release: release.clone(), file: Box::new(file), why: None }
+    RolloutAction::Reconfigure {
+        environment: name("production"),
+        release: release.clone(),
+        file: Box::new(file),
+        why: None,
+    }
 }
 
 fn given(world: &World, release: &ReleaseId) -> Option<u32> {
-    let granted = for_target(&world.tables, &agent_grant("web-1"), &name("production"), release).unwrap();
+    let granted =
+        for_target(&world.tables, &agent_grant("web-1"), &name("production"), release).unwrap();
     granted.map(|granted| granted[0].version.number)
 }
 
@@ -53,27 +65,42 @@ fn release_keeps_its_version_until_that_is_revoked() {
     world.ok(set(None, shop()));
     assert_eq!(given(&world, &first), Some(1));
     assert!(usages(&world.tables, &world.get(key("db"))).unwrap()[0].is_outdated);
-    let Subject::Rollout(rotation) = world.ok(reconfigure(&first, file)).outcome.subject else { panic!("no rollout") };
+    let Subject::Rollout(rotation) = world.ok(reconfigure(&first, file)).outcome.subject else {
+        panic!("no rollout")
+    };
     let second = world.rollout(rotation).release.clone();
     assert_eq!(given(&world, &second), None, "it is assigned to nobody yet");
     world.begin(rotation);
     world.complete(rotation);
     assert_eq!((given(&world, &first), given(&world, &second)), (None, Some(2)));
     assert!(!usages(&world.tables, &world.get(key("db"))).unwrap()[0].is_outdated);
-    assert_eq!(for_target(&world.tables, &agent_grant("stranger"), &name("production"), &second).unwrap(), None);
+    assert_eq!(
+        for_target(&world.tables, &agent_grant("stranger"), &name("production"), &second).unwrap(),
+        None
+    );
 
     let mut unrevoked = world.clone();
     unrevoked.start(&first, Rollback).unwrap();
     assert_eq!(given(&unrevoked, &first), Some(1));
 
-    assert_eq!([world.refused(revoke(2)), world.refused(revoke(3))], ["current_version", "no_such_version"]);
-    let replaced = |world: &World| replacements(&world.tables, &first, &name("production")).unwrap();
+    assert_eq!(
+        [world.refused(revoke(2)), world.refused(revoke(3))],
+        ["current_version", "no_such_version"]
+    );
+    let replaced =
+        |world: &World| replacements(&world.tables, &first, &name("production")).unwrap();
     assert!(replaced(&world).is_empty());
     world.ok(revoke(1));
     assert_eq!(replaced(&world), [Replacement { name: name("db"), revoked: 1, current: 2 }]);
     world.start(&first, Rollback).unwrap();
     assert_eq!(given(&world, &first), Some(2));
-    assert!(world.applied.iter().flat_map(|applied| &applied.events).any(|event| event.kind == EventKind::RolloutSecretReplaced));
+    assert!(
+        world
+            .applied
+            .iter()
+            .flat_map(|applied| &applied.events)
+            .any(|event| event.kind == EventKind::RolloutSecretReplaced)
+    );
     assert_eq!(world.tables.scan::<SealedValue>(&Scan::all(), 9).unwrap().len(), 1);
 }
 
@@ -102,13 +129,19 @@ fn administrator_gets_the_version_asked_for_unless_it_is_revoked() {
     let (mut world, _) = fleet();
     (0..3).for_each(|_| drop(world.ok(set(None, shop()))));
     world.ok(revoke(1));
-    let reveal = |number| for_administrator(&world.tables, &name("db"), None, number).ok().map(|one| one.version.number);
+    let reveal = |number| {
+        for_administrator(&world.tables, &name("db"), None, number)
+            .ok()
+            .map(|one| one.version.number)
+    };
     assert_eq!([None, Some(1), Some(2), Some(4)].map(reveal), [Some(3), None, Some(2), None]);
 }
 
 #[test]
 fn value_is_text_only_as_utf8_without_a_zero_byte() {
-    for (bytes, text) in [(vec![b'a', b'\n'], Some("a\n")), (vec![b'a', 0], None), (vec![0xff], None)] {
+    for (bytes, text) in
+        [(vec![b'a', b'\n'], Some("a\n")), (vec![b'a', 0], None), (vec![0xff], None)]
+    {
         assert_eq!(SecretValue(bytes).as_text(), text);
     }
 }
@@ -120,24 +153,43 @@ fn debug_output_hides_the_value() {
 
 #[test]
 fn place_in_vault_is_shown_with_its_version_and_field() {
-    let reference = VaultReference { path: "secret/data/shop".into(), field: "password".into(), version: 3 };
+    let reference =
+        VaultReference { path: "secret/data/shop".into(), field: "password".into(), version: 3 };
     assert_eq!(reference.to_string(), "secret/data/shop?version=3#password");
 }
 
 #[test]
 fn scope_is_shown_with_all_that_it_allows() {
-    let wide = Scope { builds: true, hosts: ["git.example".into()].into(), branches: ["main".into()].into(), ..shop() };
+    let wide = Scope {
+        builds: true,
+        hosts: ["git.example".into()].into(),
+        branches: ["main".into()].into(),
+        ..shop()
+    };
     assert_eq!(wide.to_string(), "builds, services, host git.example, branch main, pipeline shop");
     assert_eq!(Scope::default().to_string(), "administrators");
 }
 
 #[test]
 fn service_gets_a_value_that_is_not_text_only_as_a_file() {
-    for (secrets, is_refused) in [("B = { file = 'db' }", false), ("A = 'db'", true), ("A = 'db', B = { file = 'db' }", true)] {
+    for (secrets, is_refused) in [
+        ("B = { file = 'db' }", false),
+        ("A = 'db'", true),
+        ("A = 'db', B = { file = 'db' }", true),
+    ] {
         let service = format!("[service.web]\nsecrets = {{ {secrets} }}");
         let (mut world, file) = World::with_fleet(2, &FILE.replace("[service.web]", &service));
-        let (version, scope) = (Some(NewVersion { content: Content::Sealed(vec![0]), is_text: false }), Some(Box::new(shop())));
-        world.ok(SecretAction::Set { name: name("db"), environment: None, version, scope, why: None });
+        let (version, scope) = (
+            Some(NewVersion { content: Content::Sealed(vec![0]), is_text: false }),
+            Some(Box::new(shop())),
+        );
+        world.ok(SecretAction::Set {
+            name: name("db"),
+            environment: None,
+            version,
+            scope,
+            why: None,
+        });
         let release = world.release(1, &file);
         let refused = world.start(&release, Deploy).err().map(|rejection| rejection.code());
         assert_eq!(refused, is_refused.then_some("secret_refused"), "{secrets}");
@@ -160,18 +212,36 @@ fn rollout_that_waits_counts_as_a_use_of_the_version_that_it_pins() {
         force: false,
     });
     world.ok(set(None, shop()));
-    let outdated = Usage { environment: name("production"), release, version: 1, is_outdated: true };
+    let outdated =
+        Usage { environment: name("production"), release, version: 1, is_outdated: true };
     assert_eq!(usages(&world.tables, &world.get(key("db"))).unwrap(), [outdated]);
-    assert_eq!(world.refused(SecretAction::Remove { name: name("db"), environment: None, force: false }), "in_use");
+    assert_eq!(
+        world.refused(SecretAction::Remove { name: name("db"), environment: None, force: false }),
+        "in_use"
+    );
 }
 
 #[test]
 fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
     let ask = |git_ref: &str, cause: Cause| {
         let (mut world, _) = fleet();
-        world.ok(set(None, Scope { builds: true, branches: ["main".into(), "refs/heads/v*".into()].into(), ..shop() }));
+        world.ok(set(
+            None,
+            Scope {
+                builds: true,
+                branches: ["main".into(), "refs/heads/v*".into()].into(),
+                ..shop()
+            },
+        ));
         let (git_ref, resources) = (git_ref.to_owned(), Default::default());
-        let request = BuildAction::Request { pipeline: name("shop"), commit: commit(1), git_ref, cause, again: false, resources };
+        let request = BuildAction::Request {
+            pipeline: name("shop"),
+            commit: commit(1),
+            git_ref,
+            cause,
+            again: false,
+            resources,
+        };
         let Subject::Build(build) = world.ok(request).outcome.subject else { panic!("no build") };
         world.ok(BuildAction::Assign { build, runner: name("r1") });
         let scope = world.get::<Secret>(key("db")).entries.remove(0).scope;
@@ -179,10 +249,15 @@ fn build_gets_a_secret_only_for_a_branch_that_it_was_pushed_to() {
         let granted = for_build(&world.tables, &world.get(key(build.0)), &[name("db")]);
         granted.map(|granted| granted.first().map(|one| one.version.number))
     };
-    assert_eq!(ask("refs/heads/main", Cause::Push).unwrap(), Some(1), "the version of when it was assigned");
+    assert_eq!(
+        ask("refs/heads/main", Cause::Push).unwrap(),
+        Some(1),
+        "the version of when it was assigned"
+    );
     assert_eq!(ask("refs/heads/v1", Cause::Push).unwrap(), Some(1));
     assert_eq!(ask("refs/pull/7/head", Cause::Push).unwrap(), None);
-    for other in ["refs/heads/main2", "refs/tags/main", "refs/tags/v1", "refs/heads/refs/heads/v1"] {
+    for other in ["refs/heads/main2", "refs/tags/main", "refs/tags/v1", "refs/heads/refs/heads/v1"]
+    {
         assert!(refusal(ask(other, Cause::Push)).contains("--branch"), "{other}");
     }
     assert!(refusal(ask("refs/heads/main", Cause::Manual)).contains("--branch"));
@@ -203,8 +278,15 @@ fn import_of_an_administrator_gets_the_secret_of_the_branch_that_it_names() {
     let (mut world, file) = fleet();
     world.ok(set(None, Scope { branches: ["main".into()].into(), ..shop() }));
     let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
-    let import = BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(1), git_ref, artifact: artifact(1), file };
-    let by_admin = Command { principal: Principal::new(Role::Admin, "grace"), ..world.command(import) };
+    let import = BuildAction::ImportArtifact {
+        pipeline: name("shop"),
+        commit: commit(1),
+        git_ref,
+        artifact: artifact(1),
+        file,
+    };
+    let by_admin =
+        Command { principal: Principal::new(Role::Admin, "grace"), ..world.command(import) };
     world.propose(by_admin).unwrap();
     world.start(&name("shop@1"), Deploy).unwrap();
     assert_eq!(given(&world, &name("shop@1")), Some(1));
@@ -217,14 +299,31 @@ fn build_by_hand_gets_the_secret_of_a_branch_for_a_skipped_head_and_for_the_comm
         world.ok(set(None, Scope { builds: true, branches: ["main".into()].into(), ..shop() }));
         let request = |number, cause| {
             let (git_ref, resources) = ("refs/heads/main".to_owned(), Default::default());
-            BuildAction::Request { pipeline: name("shop"), commit: commit(number), git_ref, cause, again: true, resources }
+            BuildAction::Request {
+                pipeline: name("shop"),
+                commit: commit(number),
+                git_ref,
+                cause,
+                again: true,
+                resources,
+            }
         };
         world.ok(request(1, Cause::Push));
         let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
-        world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
-        let Subject::Build(build) = world.ok(request(number, Cause::Manual)).outcome.subject else { panic!("no build") };
+        world.ok(PipelineAction::SkipPush {
+            git_ref: "refs/heads/main".into(),
+            commit: Some(commit(2)),
+            pipelines,
+        });
+        let Subject::Build(build) = world.ok(request(number, Cause::Manual)).outcome.subject else {
+            panic!("no build")
+        };
         world.ok(BuildAction::Assign { build, runner: name("r1") });
-        assert_eq!(for_build(&world.tables, &world.get(key(build.0)), &[name("db")]).is_ok(), is_granted, "commit {number}");
+        assert_eq!(
+            for_build(&world.tables, &world.get(key(build.0)), &[name("db")]).is_ok(),
+            is_granted,
+            "commit {number}"
+        );
     }
 }
 
@@ -234,12 +333,21 @@ fn commit_that_was_refused_is_built_again_when_merged_and_no_other_branch_borrow
     world.ok(set(None, Scope { builds: true, branches: ["main".into()].into(), ..shop() }));
     for (branch, again) in [("topic", false), ("main", false), ("topic", true)] {
         let (git_ref, resources) = (format!("refs/heads/{branch}"), Default::default());
-        let request =
-            BuildAction::Request { pipeline: name("shop"), commit: commit(1), git_ref, cause: Cause::Push, again, resources };
+        let request = BuildAction::Request {
+            pipeline: name("shop"),
+            commit: commit(1),
+            git_ref,
+            cause: Cause::Push,
+            again,
+            resources,
+        };
         let Subject::Build(build) = world.ok(request).outcome.subject else { panic!("no build") };
         world.ok(BuildAction::Assign { build, runner: name("r1") });
         world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None });
-        assert_eq!(for_build(&world.tables, &world.get(key(build.0)), &[name("db")]).is_ok(), branch == "main");
+        assert_eq!(
+            for_build(&world.tables, &world.get(key(build.0)), &[name("db")]).is_ok(),
+            branch == "main"
+        );
         let (reason, hint, output) = Default::default();
         let end = AttemptEnd::Failed(BuildFailure { phase: Phase::Checkout, reason, hint, output });
         world.ok(BuildAction::EndAttempt { build, attempt: 1, end, log: None });
@@ -251,8 +359,14 @@ fn release_of_another_branch_gets_no_secret_of_the_branch_that_moves_to_its_comm
     let (mut world, file) = fleet();
     world.ok(set(None, Scope { branches: ["main".into()].into(), ..shop() }));
     let (git_ref, resources) = ("refs/heads/topic".to_owned(), Default::default());
-    let push =
-        BuildAction::Request { pipeline: name("shop"), commit: commit(1), git_ref, cause: Cause::Push, again: false, resources };
+    let push = BuildAction::Request {
+        pipeline: name("shop"),
+        commit: commit(1),
+        git_ref,
+        cause: Cause::Push,
+        again: false,
+        resources,
+    };
     let Subject::Build(of_topic) = world.ok(push).outcome.subject else { panic!("no build") };
     let of_main = world.request(1);
     world.built(of_topic, 1, &file);
@@ -266,9 +380,15 @@ fn developer_gets_around_a_branch_by_no_import_setting_or_source() {
     let (mut world, file) = fleet();
     world.ok(set(None, Scope { branches: ["main".into()].into(), ..shop() }));
     let pushed = world.deployed(1, &file);
-    let preloading = file.clone().with_variables(&name("production"), [("LD_PRELOAD".into(), Some("x".into()))].into()).unwrap();
+    let preloading = file
+        .clone()
+        .with_variables(&name("production"), [("LD_PRELOAD".into(), Some("x".into()))].into())
+        .unwrap();
     assert_eq!(world.refused(reconfigure(&pushed, preloading)), "secret_refused");
-    let edit = PipelineEdit { source: Some(Source::Remote("https://git.example/mine".into())), ..PipelineEdit::default() };
+    let edit = PipelineEdit {
+        source: Some(Source::Remote("https://git.example/mine".into())),
+        ..PipelineEdit::default()
+    };
     assert_eq!(world.refused(PipelineAction::Edit { name: name("shop"), edit }), "secret_refused");
     let (git_ref, imported) = ("refs/heads/main".to_owned(), Box::new(file.clone()));
     world.ok(BuildAction::ImportArtifact {
@@ -287,21 +407,46 @@ fn login_is_for_its_hosts_and_follows_its_pipeline() {
     let (mut world, _) = fleet();
     world.ok(set(None, Scope { hosts: ["git.example".into()].into(), ..shop() }));
     let login = |world: &World, pipeline: &str, host: &str| {
-        for_server(&world.tables, &name("db"), &Purpose::Login { pipeline: name(pipeline), host: host.into() })
+        for_server(
+            &world.tables,
+            &name("db"),
+            &Purpose::Login { pipeline: name(pipeline), host: host.into() },
+        )
     };
     assert!(login(&world, "shop", "git.example").is_ok());
     assert!(refusal(login(&world, "shop", "git.example:81")).contains("--host git.example:81"));
-    assert!(refusal(for_server(&world.tables, &name("db"), &Purpose::Webhook { pipeline: name("shop") })).contains("--webhooks"));
+    assert!(
+        refusal(for_server(
+            &world.tables,
+            &name("db"),
+            &Purpose::Webhook { pipeline: name("shop") }
+        ))
+        .contains("--webhooks")
+    );
     let mut early = world.clone();
     early.ok(set(None, Scope { pipelines: [name("later")].into(), ..shop() }));
-    let (source, file, retention) =
-        (Source::Remote("https://git.example/mine".into()), "swell.toml".to_owned(), Default::default());
-    let create = PipelineAction::Create { name: name("later"), source, file, concurrency: 1, supersede: true, retention };
+    let (source, file, retention) = (
+        Source::Remote("https://git.example/mine".into()),
+        "swell.toml".to_owned(),
+        Default::default(),
+    );
+    let create = PipelineAction::Create {
+        name: name("later"),
+        source,
+        file,
+        concurrency: 1,
+        supersede: true,
+        retention,
+    };
     assert_eq!(early.refused(create.clone()), "secret_refused");
-    let by_admin = Command { principal: Principal::new(Role::Admin, "grace"), ..early.command(create) };
+    let by_admin =
+        Command { principal: Principal::new(Role::Admin, "grace"), ..early.command(create) };
     early.propose(by_admin).unwrap();
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
-    assert!(login(&world, "store", "git.example").is_ok() && login(&world, "shop", "git.example").is_err());
+    assert!(
+        login(&world, "store", "git.example").is_ok()
+            && login(&world, "shop", "git.example").is_err()
+    );
     world.ok(PipelineAction::Remove { name: name("store") });
     assert!(refusal(login(&world, "store", "git.example")).contains("--pipeline store"));
 }
@@ -324,12 +469,21 @@ fn renamed_environment_keeps_its_value_and_gets_none_that_a_removed_one_left() {
     world.ok(set(Some("production"), shop()));
     world.ok(rename());
     world.ok(EnvironmentAction::Remove { name: name("live") });
-    world.ok(EnvironmentAction::Create { name: name("production"), selector: Default::default(), policy: Default::default() });
+    world.ok(EnvironmentAction::Create {
+        name: name("production"),
+        selector: Default::default(),
+        policy: Default::default(),
+    });
     world.ok(set(Some("production"), shop()));
     world.ok(rename());
     let secret: Secret = world.get(key("db"));
-    let current = |environment: &str| secret.entry(Some(&name(environment))).map(|entry| entry.versions[0].number);
-    assert_eq!((current("live"), current("production"), secret.revision), (Some(2), Some(1), world.index));
+    let current = |environment: &str| {
+        secret.entry(Some(&name(environment))).map(|entry| entry.versions[0].number)
+    };
+    assert_eq!(
+        (current("live"), current("production"), secret.revision),
+        (Some(2), Some(1), world.index)
+    );
 }
 
 #[test]
@@ -350,7 +504,10 @@ fn versions_are_bounded_but_one_that_runs_stays_and_no_number_returns() {
     (0..40).for_each(|_| drop(world.ok(set(None, shop()))));
     let sealed = |world: &World| world.tables.scan::<SealedValue>(&Scan::all(), 99).unwrap().len();
     assert_eq!((given(&world, &release), sealed(&world)), (Some(1), VERSIONS_MAX + 1));
-    assert_eq!(world.refused(set(None, Scope { branches: ["other".into()].into(), ..shop() })), "in_use");
+    assert_eq!(
+        world.refused(set(None, Scope { branches: ["other".into()].into(), ..shop() })),
+        "in_use"
+    );
     let remove = |force| SecretAction::Remove { name: name("db"), environment: None, force };
     assert_eq!(world.refused(remove(false)), "in_use");
     world.ok(remove(true));
@@ -363,9 +520,23 @@ fn versions_are_bounded_but_one_that_runs_stays_and_no_number_returns() {
 fn new_value_of_an_environment_takes_over_only_the_services_of_the_general_scope() {
     let (mut world, _) = fleet();
     let services = Scope { branches: ["main".into()].into(), ..shop() };
-    world.ok(set(None, Scope { builds: true, webhooks: true, hosts: ["git.example".into()].into(), ..services.clone() }));
+    world.ok(set(
+        None,
+        Scope {
+            builds: true,
+            webhooks: true,
+            hosts: ["git.example".into()].into(),
+            ..services.clone()
+        },
+    ));
     let version = Some(NewVersion { content: Content::Sealed(vec![2]), is_text: true });
-    world.ok(SecretAction::Set { name: name("db"), environment: Some(name("production")), version, scope: None, why: None });
+    world.ok(SecretAction::Set {
+        name: name("db"),
+        environment: Some(name("production")),
+        version,
+        scope: None,
+        why: None,
+    });
     assert_eq!(world.get::<Secret>(key("db")).entries[1].scope, services);
 }
 
@@ -375,7 +546,11 @@ fn value_of_an_environment_is_removed_alone_and_only_by_force_while_it_runs_ther
     world.ok(set(None, shop()));
     world.ok(set(Some("production"), shop()));
     let release = world.deployed(1, &file);
-    let remove = |force| SecretAction::Remove { name: name("db"), environment: Some(name("production")), force };
+    let remove = |force| SecretAction::Remove {
+        name: name("db"),
+        environment: Some(name("production")),
+        force,
+    };
     assert_eq!(world.refused(remove(false)), "in_use");
     world.ok(remove(true));
     assert_eq!(given(&world, &release), Some(1), "the general value takes its place");
@@ -396,7 +571,11 @@ fn second_change_from_the_same_revision_of_a_secret_is_refused() {
 fn scope_has_at_most_256_names_of_at_most_255_bytes() {
     let (mut world, _) = fleet();
     let names = |count: usize| (0..count).map(|number| format!("name-{number}"));
-    let many = |hosts: usize| Scope { branches: names(200).collect(), hosts: names(hosts).collect(), ..shop() };
+    let many = |hosts: usize| Scope {
+        branches: names(200).collect(),
+        hosts: names(hosts).collect(),
+        ..shop()
+    };
     let long = |bytes: usize| Scope { branches: ["b".repeat(bytes)].into(), ..shop() };
     for (at_bound, beyond) in [(many(55), many(56)), (long(255), long(256)), (long(1), long(0))] {
         world.ok(set(None, at_bound));
@@ -424,7 +603,9 @@ fn scope_that_cannot_be_meant_is_refused() {
 #[test]
 fn scope_names_branches_and_no_other_refs() {
     let (mut world, _) = fleet();
-    let with = |pattern: &str| set(None, Scope { branches: ["main".into(), pattern.into()].into(), ..shop() });
+    let with = |pattern: &str| {
+        set(None, Scope { branches: ["main".into(), pattern.into()].into(), ..shop() })
+    };
     for other in ["refs/tags/v*", "refs/tags/v1", "refs/pull/*", "refs/*"] {
         let refused = world.try_apply(with(other)).err().map(|rejection| rejection.to_string());
         assert!(refused.is_some_and(|why| why.contains("name only branches")), "{other}");
@@ -440,7 +621,11 @@ fn value_of_an_environment_is_in_use_only_where_a_release_gets_it() {
     world.ok(set(None, shop()));
     let release = world.deployed(1, &file);
     world.ok(set(Some("production"), shop()));
-    let remove = || SecretAction::Remove { name: name("db"), environment: Some(name("production")), force: false };
+    let remove = || SecretAction::Remove {
+        name: name("db"),
+        environment: Some(name("production")),
+        force: false,
+    };
 
     let mut revoked = world.clone();
     revoked.ok(set(None, shop()));
@@ -454,6 +639,10 @@ fn value_of_an_environment_is_in_use_only_where_a_release_gets_it() {
 
 #[test]
 fn hint_for_a_secret_in_use_says_that_the_general_value_may_take_its_place() {
-    let in_use = SecretRejection::InUse { name: name("db"), pipeline: name("shop"), environment: name("production") };
+    let in_use = SecretRejection::InUse {
+        name: name("db"),
+        pipeline: name("shop"),
+        environment: name("production"),
+    };
     assert!(in_use.hint().contains("general value"), "{}", in_use.hint());
 }

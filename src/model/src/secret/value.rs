@@ -27,7 +27,8 @@ impl fmt::Debug for SecretValue {
     }
 }
 
-/// Values by the names of their secrets: those of an attempt for its runner, or those of a release for an agent.
+/// Values by the names of their secrets: those of an attempt for its runner, or those of a release
+/// for an agent.
 pub type AttemptSecrets = BTreeMap<String, SecretValue>;
 
 /// Failure to open a secret. No message holds a value.

@@ -12,7 +12,8 @@ use crate::{
     tables::ReadTables,
 };
 
-/// Decides the versions for a rollout of `release`, or names all that it would lack. None if it needs no secret.
+/// Decides the versions for a rollout of `release`, or names all that it would lack. None if it
+/// needs no secret.
 pub(crate) fn decide<T: ReadTables>(
     tables: &T,
     release: &Release,
@@ -25,7 +26,10 @@ pub(crate) fn decide<T: ReadTables>(
     let mut record = ReleaseSecrets::load(tables, &release.id)?;
     let has_run = match deployment {
         Some(deployment) => {
-            deployment.history.iter().any(|past| past.release == release.id && past.end == RolloutState::Deployed)
+            deployment
+                .history
+                .iter()
+                .any(|past| past.release == release.id && past.end == RolloutState::Deployed)
                 || assigned_releases(tables, deployment)?.contains(&release.id)
         }
         None => false,

@@ -1,4 +1,5 @@
-//! The next step that brings the membership of Raft in line with state. Each follows from those two alone, so any leader can take it.
+//! The next step that brings the membership of Raft in line with state. Each follows from those two
+//! alone, so any leader can take it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,12 +38,21 @@ pub enum MembershipStep {
 
 /// Whether [`next_step`] depends on health, which takes asking every server.
 pub fn needs_health(servers: &Servers, leader: u64) -> bool {
-    servers.members.iter().any(|(id, server)| server.state != ServerState::Voter || (*id == leader && server.has_diverged))
+    servers.members.iter().any(|(id, server)| {
+        server.state != ServerState::Voter || (*id == leader && server.has_diverged)
+    })
 }
 
-/// The step that is due. Steps that strengthen the majority come first: only healthy learners are promoted, and healthy voters go last.
-pub fn next_step(servers: &Servers, raft: &RaftMembers, healthy: &BTreeSet<u64>) -> Option<MembershipStep> {
-    if let Some(step) = servers.members.iter().find_map(|(id, member)| harmless_step(*id, member, raft, healthy)) {
+/// The step that is due. Steps that strengthen the majority come first: only healthy learners are
+/// promoted, and healthy voters go last.
+pub fn next_step(
+    servers: &Servers,
+    raft: &RaftMembers,
+    healthy: &BTreeSet<u64>,
+) -> Option<MembershipStep> {
+    if let Some(step) =
+        servers.members.iter().find_map(|(id, member)| harmless_step(*id, member, raft, healthy))
+    {
         return Some(step);
     }
     let leaving = servers.in_state(ServerState::Leaving);
@@ -51,16 +61,29 @@ pub fn next_step(servers: &Servers, raft: &RaftMembers, healthy: &BTreeSet<u64>)
     {
         return Some(MembershipStep::TransferLeadership(next));
     }
-    leaving.into_iter().filter(|id| *id != raft.leader).min_by_key(|id| healthy.contains(id)).map(MembershipStep::Remove)
+    leaving
+        .into_iter()
+        .filter(|id| *id != raft.leader)
+        .min_by_key(|id| healthy.contains(id))
+        .map(MembershipStep::Remove)
 }
 
-fn harmless_step(server: u64, member: &Server, raft: &RaftMembers, healthy: &BTreeSet<u64>) -> Option<MembershipStep> {
+fn harmless_step(
+    server: u64,
+    member: &Server,
+    raft: &RaftMembers,
+    healthy: &BTreeSet<u64>,
+) -> Option<MembershipStep> {
     let address = member.info.peer_address.clone();
     Some(match (member.state, raft.addresses.get(&server)) {
-        (ServerState::Leaving, None) => MembershipStep::Record(ServerAction::FinishRemoval { server }),
+        (ServerState::Leaving, None) => {
+            MembershipStep::Record(ServerAction::FinishRemoval { server })
+        }
         (_, None) => MembershipStep::AddLearner { server, address },
         (_, Some(known)) if *known != address => MembershipStep::SetAddress { server, address },
-        (ServerState::Learner, _) if raft.voters.contains(&server) => MembershipStep::Record(ServerAction::Promote { server }),
+        (ServerState::Learner, _) if raft.voters.contains(&server) => {
+            MembershipStep::Record(ServerAction::Promote { server })
+        }
         (ServerState::Learner, _) if healthy.contains(&server) => MembershipStep::Promote(server),
         _ => return None,
     })

@@ -1,4 +1,5 @@
-//! The feature level keeps out of the log what the program of some server could not apply, so that versions can be mixed.
+//! The feature level keeps out of the log what the program of some server could not apply, so that
+//! versions can be mixed.
 
 use super::{
     rejection::ServerRejection,
@@ -6,13 +7,14 @@ use super::{
 };
 use crate::command::Action;
 
-/// The level that brought `action`. A new kind of action gets an arm here, with a new [`FeatureLevels::max`].
+/// The level that brought `action`. A new kind of action gets an arm here, with a new
+/// [`FeatureLevels::max`].
 fn level_of(_action: &Action) -> u32 {
     1
 }
 
-/// Checks `action` before it is proposed: in the log it would stop every server that cannot decode it. The cluster's `level` is read
-/// only for actions that some cluster of this program forbids.
+/// Checks `action` before it is proposed: in the log it would stop every server that cannot decode
+/// it. The cluster's `level` is read only for actions that some cluster of this program forbids.
 ///
 /// # Errors
 /// When the cluster's level is too low for it.
@@ -20,7 +22,10 @@ pub fn check_action(action: &Action, level: impl FnOnce() -> u32) -> Result<(), 
     check_needed(level_of(action), level)
 }
 
-pub(super) fn check_needed(needed: u32, level: impl FnOnce() -> u32) -> Result<(), ServerRejection> {
+pub(super) fn check_needed(
+    needed: u32,
+    level: impl FnOnce() -> u32,
+) -> Result<(), ServerRejection> {
     match (needed > FeatureLevels::SUPPORTED.min).then(level) {
         Some(level) if level < needed => Err(ServerRejection::LevelTooLow { needed, level }),
         _ => Ok(()),

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::state::{ServerState, Servers};
 use crate::digest::Digest;
 
-/// Log entries by which a server may trail the foremost and count as caught up: a fraction of a second under full load.
+/// Log entries by which a server may trail the foremost and count as caught up: a fraction of a
+/// second under full load.
 const LAG_ENTRIES_MAX: u64 = 1000;
 
 /// The answer of a server that is asked how it is.
@@ -18,7 +19,8 @@ pub struct ServerReport {
     /// Whether it leads a majority, or hears from a leader.
     pub is_in_touch: bool,
     pub is_stopping: bool,
-    /// Whether it lacks events that another server may have. False once all have said that they lack them too, and from an older program.
+    /// Whether it lacks events that another server may have. False once all have said that they
+    /// lack them too, and from an older program.
     #[serde(default)]
     pub is_fetching_events: bool,
 }
@@ -46,7 +48,13 @@ pub struct Survey {
 impl Survey {
     /// The gravest problem of `server`, unless it is healthy.
     pub fn problem(&self, server: u64) -> Option<ServerProblem> {
-        let foremost = self.reports.values().flatten().filter_map(|report| report.applied).max().unwrap_or_default();
+        let foremost = self
+            .reports
+            .values()
+            .flatten()
+            .filter_map(|report| report.applied)
+            .max()
+            .unwrap_or_default();
         match (self.servers.members.get(&server)?, self.reports.get(&server)?) {
             (member, _) if member.has_diverged => Some(ServerProblem::Diverged),
             (member, _) if member.is_out_of_space => Some(ServerProblem::OutOfSpace),
@@ -55,7 +63,8 @@ impl Survey {
             (_, Ok(report)) if !report.is_in_touch => Some(ServerProblem::NoLeader),
             (_, Ok(report)) => {
                 let lag = foremost - report.applied.unwrap_or_default();
-                (report.applied.is_none() || lag > LAG_ENTRIES_MAX).then_some(ServerProblem::Behind(lag))
+                (report.applied.is_none() || lag > LAG_ENTRIES_MAX)
+                    .then_some(ServerProblem::Behind(lag))
             }
         }
     }
@@ -65,10 +74,12 @@ impl Survey {
         self.reports.keys().copied().filter(|server| self.problem(*server).is_none()).collect()
     }
 
-    /// Whether `server` may have the only copy of some events: healthy servers stay beside it, and each of them still fetches events.
+    /// Whether `server` may have the only copy of some events: healthy servers stay beside it, and
+    /// each of them still fetches events.
     pub fn may_have_last_events(&self, server: u64) -> bool {
         let staying = &self.healthy() - &self.servers.in_state(ServerState::Leaving);
-        let others = self.reports.iter().filter(|(other, _)| **other != server && staying.contains(*other));
+        let others =
+            self.reports.iter().filter(|(other, _)| **other != server && staying.contains(*other));
         let mut reports = others.filter_map(|(_, report)| report.as_ref().ok()).peekable();
         reports.peek().is_some() && reports.all(|report| report.is_fetching_events)
     }
@@ -76,15 +87,27 @@ impl Survey {
     /// The members that are not known to have applied the log up to `index`.
     pub fn behind(&self, index: u64) -> BTreeSet<u64> {
         let applied = |server: &u64| self.reports.get(server)?.as_ref().ok()?.applied;
-        self.servers.members.keys().copied().filter(|server| applied(server) < Some(index)).collect()
+        self.servers
+            .members
+            .keys()
+            .copied()
+            .filter(|server| applied(server) < Some(index))
+            .collect()
     }
 }
 
-/// The servers whose head of the event chain, at one and the same event, is not that of most; in a tie, not that of `leader`. Nobody is
-/// blamed while those of all `members` that did not answer could turn the count.
+/// The servers whose head of the event chain, at one and the same event, is not that of most; in a
+/// tie, not that of `leader`. Nobody is blamed while those of all `members` that did not answer
+/// could turn the count.
 pub fn diverged(heads: &BTreeMap<u64, Digest>, members: usize, leader: u64) -> Vec<u64> {
     let holders = |head: &Digest| heads.values().filter(|other| *other == head).count();
-    let common = heads.iter().max_by_key(|(server, head)| (holders(head), **server == leader)).map(|(_, head)| head);
-    let Some(common) = common.filter(|head| holders(head) > members / 2 || heads.len() == members) else { return Vec::new() };
+    let common = heads
+        .iter()
+        .max_by_key(|(server, head)| (holders(head), **server == leader))
+        .map(|(_, head)| head);
+    let Some(common) = common.filter(|head| holders(head) > members / 2 || heads.len() == members)
+    else {
+        return Vec::new();
+    };
     heads.iter().filter(|(_, head)| *head != common).map(|(server, _)| *server).collect()
 }

@@ -1,4 +1,5 @@
-//! The changes of voters and leader that keep a majority at work. Knows nothing of how health is found out.
+//! The changes of voters and leader that keep a majority at work. Knows nothing of how health is
+//! found out.
 
 use std::collections::BTreeSet;
 
@@ -7,13 +8,19 @@ use super::{
     state::{ServerState, Servers},
 };
 
-/// How many more of `voters` may fail before the others are no majority. None if they are none already.
+/// How many more of `voters` may fail before the others are no majority. None if they are none
+/// already.
 pub fn failure_tolerance(voters: &BTreeSet<u64>, healthy: &BTreeSet<u64>) -> Option<usize> {
     voters.intersection(healthy).count().checked_sub(voters.len() / 2 + 1)
 }
 
 /// Checks that the cluster works without `server`.
-pub(super) fn check_removal(servers: &Servers, server: u64, healthy: &BTreeSet<u64>, force: bool) -> Result<(), ServerRejection> {
+pub(super) fn check_removal(
+    servers: &Servers,
+    server: u64,
+    healthy: &BTreeSet<u64>,
+    force: bool,
+) -> Result<(), ServerRejection> {
     let mut voters = servers.in_state(ServerState::Voter);
     if !voters.remove(&server) {
         return Ok(());
@@ -22,19 +29,34 @@ pub(super) fn check_removal(servers: &Servers, server: u64, healthy: &BTreeSet<u
         return Err(ServerRejection::LastVoter(server));
     }
     if failure_tolerance(&voters, healthy).is_none() && !force {
-        return Err(ServerRejection::MajorityAtRisk { server, voters: voters.len(), unhealthy: &voters - healthy });
+        return Err(ServerRejection::MajorityAtRisk {
+            server,
+            voters: voters.len(),
+            unhealthy: &voters - healthy,
+        });
     }
     Ok(())
 }
 
-/// Checks that the cluster works while `server` is away. Disks fill at the same pace, so others may have gone since they were `healthy`.
-pub(super) fn check_absence(servers: &Servers, server: u64, healthy: &BTreeSet<u64>) -> Result<(), ServerRejection> {
-    let stays = |id: &u64| *id != server && servers.members.get(id).is_some_and(|member| !member.is_out_of_space);
+/// Checks that the cluster works while `server` is away. Disks fill at the same pace, so others may
+/// have gone since they were `healthy`.
+pub(super) fn check_absence(
+    servers: &Servers,
+    server: u64,
+    healthy: &BTreeSet<u64>,
+) -> Result<(), ServerRejection> {
+    let stays = |id: &u64| {
+        *id != server && servers.members.get(id).is_some_and(|member| !member.is_out_of_space)
+    };
     let (voters, staying): (_, BTreeSet<u64>) =
         (servers.in_state(ServerState::Voter), healthy.iter().copied().filter(stays).collect());
     match failure_tolerance(&voters, &staying) {
         Some(_) => Ok(()),
-        None => Err(ServerRejection::MajorityAtRisk { server, voters: voters.len(), unhealthy: &voters - &staying }),
+        None => Err(ServerRejection::MajorityAtRisk {
+            server,
+            voters: voters.len(),
+            unhealthy: &voters - &staying,
+        }),
     }
 }
 
@@ -42,13 +64,22 @@ pub(super) fn check_absence(servers: &Servers, server: u64, healthy: &BTreeSet<u
 ///
 /// # Errors
 /// Unless that is a healthy voter.
-pub fn successor(servers: &Servers, leader: u64, wanted: Option<u64>, healthy: &BTreeSet<u64>) -> Result<u64, ServerRejection> {
+pub fn successor(
+    servers: &Servers,
+    leader: u64,
+    wanted: Option<u64>,
+    healthy: &BTreeSet<u64>,
+) -> Result<u64, ServerRejection> {
     let able = &servers.in_state(ServerState::Voter) & healthy;
-    let Some(server) = wanted else { return able.into_iter().find(|id| *id != leader).ok_or(ServerRejection::NoSuccessor) };
+    let Some(server) = wanted else {
+        return able.into_iter().find(|id| *id != leader).ok_or(ServerRejection::NoSuccessor);
+    };
     match servers.members.get(&server).map(|member| member.state) {
         None => Err(ServerRejection::Unknown(server.to_string())),
         Some(ServerState::Voter) if able.contains(&server) => Ok(server),
         Some(ServerState::Voter) => Err(ServerRejection::CannotLead(server)),
-        Some(state) => Err(ServerRejection::WrongState { server, state, needed: ServerState::Voter }),
+        Some(state) => {
+            Err(ServerRejection::WrongState { server, state, needed: ServerState::Voter })
+        }
     }
 }

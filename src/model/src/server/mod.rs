@@ -1,4 +1,5 @@
-//! The servers of the cluster. State says who should be a member; the leader makes the membership of Raft follow.
+//! The servers of the cluster. State says who should be a member; the leader makes the membership
+//! of Raft follow.
 
 mod action;
 pub(crate) mod apply;

@@ -21,7 +21,9 @@ pub enum ServerRejection {
     #[error("the cluster has {0} servers, as many as it may have")]
     TooMany(usize),
     /// One peer address is on loopback and the other is not.
-    #[error("a server at {address} and server {other} at {other_address} could not reach each other")]
+    #[error(
+        "a server at {address} and server {other} at {other_address} could not reach each other"
+    )]
     Loopback { address: String, other: u64, other_address: String },
     /// The step is for a server in another state.
     #[error("the state of server {server} is {}, not {}", state.name(), needed.name())]
@@ -30,7 +32,10 @@ pub enum ServerRejection {
     #[error("server {0} is the only voter")]
     LastVoter(u64),
     /// Too few of the voters that stay are healthy.
-    #[error("without server {server} no majority of {voters} voters would be left; not healthy: {}", listed(unhealthy))]
+    #[error(
+        "without server {server} no majority of {voters} voters would be left; not healthy: {}",
+        listed(unhealthy)
+    )]
     MajorityAtRisk { server: u64, voters: usize, unhealthy: BTreeSet<u64> },
     /// The server could not do the work of a leader.
     #[error("server {0} cannot lead: it is not healthy")]
@@ -65,7 +70,9 @@ impl ServerRejection {
             Self::LastVoter(_) => "last_voter",
             Self::MajorityAtRisk { .. } => "majority_at_risk",
             Self::CannotLead(_) | Self::NoSuccessor => "cannot_lead",
-            Self::LevelUnsupported { .. } | Self::LevelLowered(_) | Self::LevelTooLow { .. } => "feature_level",
+            Self::LevelUnsupported { .. } | Self::LevelLowered(_) | Self::LevelTooLow { .. } => {
+                "feature_level"
+            }
         }
     }
 

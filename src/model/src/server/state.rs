@@ -33,7 +33,11 @@ impl FeatureLevels {
 
 impl fmt::Display for FeatureLevels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.min == self.max { write!(f, "{}", self.min) } else { write!(f, "{} to {}", self.min, self.max) }
+        if self.min == self.max {
+            write!(f, "{}", self.min)
+        } else {
+            write!(f, "{} to {}", self.min, self.max)
+        }
     }
 }
 
@@ -107,7 +111,8 @@ impl Servers {
     /// Id of the server that founds a cluster.
     pub const FOUNDER: u64 = 1;
 
-    /// Reads the record. It has no members before the cluster was founded, and on a joiner that has received nothing.
+    /// Reads the record. It has no members before the cluster was founded, and on a joiner that has
+    /// received nothing.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -120,7 +125,8 @@ impl Servers {
         self.members.iter().find(|(_, member)| member.key == Some(key)).map(|(id, _)| *id)
     }
 
-    /// Whether `server` was a member and never will be again. State that lags behind never says so of one that joined later.
+    /// Whether `server` was a member and never will be again. State that lags behind never says so
+    /// of one that joined later.
     pub fn is_removed(&self, server: u64) -> bool {
         server < self.next_id && !self.members.contains_key(&server)
     }

@@ -31,11 +31,13 @@ fn servers(world: &World) -> Servers {
 
 fn join(world: &mut World, info: &ServerInfo) -> Result<u64, &'static str> {
     let command = world.command(ServerAction::Promote { server: 0 });
-    admit(&mut Context::new(&mut world.tables, Cluster::default(), &command, EventSeq::default()), info).map_err(|error| {
-        match error {
-            RuleError::Rejected(rejection) => rejection.code(),
-            RuleError::Tables(error) => panic!("{error}"),
-        }
+    admit(
+        &mut Context::new(&mut world.tables, Cluster::default(), &command, EventSeq::default()),
+        info,
+    )
+    .map_err(|error| match error {
+        RuleError::Rejected(rejection) => rejection.code(),
+        RuleError::Tables(error) => panic!("{error}"),
     })
 }
 
@@ -66,8 +68,14 @@ fn id_of_a_removed_server_never_returns() {
     world.ok(ServerAction::FinishRemoval { server: 3 });
     assert!(servers(&world).is_removed(3) && !servers(&world).is_removed(4));
     assert_eq!(join(&mut world, &server_info(3)), Ok(4));
-    assert_eq!(world.refused(ServerAction::Announce { server: 3, info: server_info(9).into() }), "not_found");
-    assert_eq!(world.refused(ServerAction::Found { server: 3, info: server_info(9).into() }), "not_found");
+    assert_eq!(
+        world.refused(ServerAction::Announce { server: 3, info: server_info(9).into() }),
+        "not_found"
+    );
+    assert_eq!(
+        world.refused(ServerAction::Found { server: 3, info: server_info(9).into() }),
+        "not_found"
+    );
     world.ok(ServerAction::Found { server: 5, info: server_info(1).into() });
     assert!((1..=4).all(|server| servers(&world).is_removed(server)));
 }
@@ -89,8 +97,14 @@ fn joiner_that_does_not_fit_is_refused() {
         (ServerInfo { api_address: "a/b:1".into(), ..server_info(3) }, "invalid"),
         (ServerInfo { version: "\u{1b}".into(), ..server_info(3) }, "invalid"),
         (ServerInfo { version: "1".repeat(65), ..server_info(3) }, "invalid"),
-        (ServerInfo { peer_address: "127.0.0.1:7401".into(), ..server_info(3) }, "unreachable_address"),
-        (ServerInfo { feature_levels: FeatureLevels { min: 7, max: 8 }, ..server_info(3) }, "feature_level"),
+        (
+            ServerInfo { peer_address: "127.0.0.1:7401".into(), ..server_info(3) },
+            "unreachable_address",
+        ),
+        (
+            ServerInfo { feature_levels: FeatureLevels { min: 7, max: 8 }, ..server_info(3) },
+            "feature_level",
+        ),
     ] {
         assert_eq!(join(&mut world, &info), Err(code), "{info:?}");
     }
@@ -110,7 +124,10 @@ fn removal_that_loses_the_majority_takes_force_and_the_last_voter_stays() {
 #[test]
 fn refused_removal_names_the_unhealthy_servers_and_the_way_out() {
     let refusal = with_voters(4).try_apply(remove(2, &[1, 2], false)).unwrap_err();
-    assert_eq!(refusal.to_string(), "without server 2 no majority of 3 voters would be left; not healthy: server 3, server 4");
+    assert_eq!(
+        refusal.to_string(),
+        "without server 2 no majority of 3 voters would be left; not healthy: server 3, server 4"
+    );
     assert!(refusal.hint().contains("--force"), "{}", refusal.hint());
 }
 
@@ -123,7 +140,11 @@ fn states_of_a_server_have_stable_names() {
 #[test]
 fn of_disks_that_fill_together_only_a_minority_steps_aside() {
     let mut world = with_voters(3);
-    let aside = |server, has_stopped| ServerAction::StepAside { server, healthy: [1, 2, 3].into(), has_stopped };
+    let aside = |server, has_stopped| ServerAction::StepAside {
+        server,
+        healthy: [1, 2, 3].into(),
+        has_stopped,
+    };
     world.ok(aside(1, false));
     assert_eq!(world.refused(aside(2, false)), "majority_at_risk");
     world.ok(ServerAction::Announce { server: 1, info: server_info(1).into() });
@@ -135,8 +156,14 @@ fn of_disks_that_fill_together_only_a_minority_steps_aside() {
 fn repeated_removal_full_disk_or_divergence_is_recorded_once() {
     for (action, kind) in [
         (remove(3, &[1, 2], false), EventKind::ServerRemovalRequested),
-        (ServerAction::StepAside { server: 3, healthy: [1, 2].into(), has_stopped: false }, EventKind::ServerSteppedAside),
-        (ServerAction::RecordDivergence { server: 3, at: EventSeq::default() }, EventKind::ServerDiverged),
+        (
+            ServerAction::StepAside { server: 3, healthy: [1, 2].into(), has_stopped: false },
+            EventKind::ServerSteppedAside,
+        ),
+        (
+            ServerAction::RecordDivergence { server: 3, at: EventSeq::default() },
+            EventKind::ServerDiverged,
+        ),
     ] {
         let mut world = with_voters(3);
         assert_eq!(event_kinds(&mut world, action.clone()), [kind]);
@@ -160,21 +187,36 @@ fn feature_level_rises_once_all_support_it_and_then_keeps_older_programs_out() {
     let (mut world, level) = (with_voters(2), FeatureLevels::SUPPORTED.max + 1);
     for server in [1, 2] {
         assert_eq!(world.refused(ServerAction::RaiseFeatureLevel { level }), "feature_level");
-        let info = ServerInfo { feature_levels: FeatureLevels { min: 1, max: level }, ..server_info(server) };
+        let info = ServerInfo {
+            feature_levels: FeatureLevels { min: 1, max: level },
+            ..server_info(server)
+        };
         assert_eq!(world.ok(ServerAction::Announce { server, info: info.into() }).events.len(), 1);
     }
     assert!(check_needed(level, || servers(&world).feature_level).is_err());
-    assert_eq!(event_kinds(&mut world, ServerAction::RaiseFeatureLevel { level }), [EventKind::ClusterFeatureLevelRaised]);
+    assert_eq!(
+        event_kinds(&mut world, ServerAction::RaiseFeatureLevel { level }),
+        [EventKind::ClusterFeatureLevelRaised]
+    );
     assert!(event_kinds(&mut world, ServerAction::RaiseFeatureLevel { level }).is_empty());
     assert!(check_needed(level, || servers(&world).feature_level).is_ok());
-    assert_eq!(world.refused(ServerAction::RaiseFeatureLevel { level: level - 1 }), "feature_level");
-    assert_eq!(world.refused(ServerAction::Announce { server: 1, info: server_info(1).into() }), "feature_level");
+    assert_eq!(
+        world.refused(ServerAction::RaiseFeatureLevel { level: level - 1 }),
+        "feature_level"
+    );
+    assert_eq!(
+        world.refused(ServerAction::Announce { server: 1, info: server_info(1).into() }),
+        "feature_level"
+    );
     assert_eq!(join(&mut world, &server_info(3)), Err("feature_level"));
 }
 
 #[test]
 fn action_that_every_cluster_allows_is_checked_without_reading_state() {
-    assert_eq!(check_action(&ServerAction::Promote { server: 1 }.into(), || panic!("the level was read")), Ok(()));
+    assert_eq!(
+        check_action(&ServerAction::Promote { server: 1 }.into(), || panic!("the level was read")),
+        Ok(())
+    );
 }
 
 #[test]
@@ -184,7 +226,12 @@ fn supported_feature_levels_are_shown_as_one_number_or_as_a_range() {
 
 #[test]
 fn server_is_healthy_only_if_it_answers_follows_and_has_caught_up() {
-    let at = |applied| ServerReport { applied, is_in_touch: true, is_stopping: false, is_fetching_events: false };
+    let at = |applied| ServerReport {
+        applied,
+        is_in_touch: true,
+        is_stopping: false,
+        is_fetching_events: false,
+    };
     for (report, problem) in [
         (Ok(at(Some(4000))), None),
         (Ok(at(Some(3999))), Some(ServerProblem::Behind(1001))),
@@ -193,7 +240,10 @@ fn server_is_healthy_only_if_it_answers_follows_and_has_caught_up() {
         (Ok(ServerReport { is_stopping: true, ..at(Some(5000)) }), Some(ServerProblem::Stopping)),
         (Err("off".to_owned()), Some(ServerProblem::Unreachable("off".to_owned()))),
     ] {
-        let survey = Survey { servers: servers(&with_voters(2)), reports: [(1, Ok(at(Some(5000)))), (2, report)].into() };
+        let survey = Survey {
+            servers: servers(&with_voters(2)),
+            reports: [(1, Ok(at(Some(5000)))), (2, report)].into(),
+        };
         assert_eq!(survey.healthy().contains(&2), problem.is_none());
         assert_eq!(survey.problem(2), problem);
     }
@@ -204,17 +254,39 @@ fn server_that_diverged_or_is_out_of_space_is_not_healthy_and_cannot_take_the_le
     let mut world = with_voters(4);
     world.ok(ServerAction::RecordDivergence { server: 2, at: EventSeq::default() });
     world.ok(ServerAction::StepAside { server: 3, healthy: [1, 4].into(), has_stopped: true });
-    let report = ServerReport { applied: Some(1), is_in_touch: true, is_stopping: false, is_fetching_events: false };
-    let survey = Survey { servers: servers(&world), reports: (1..=4).map(|server| (server, Ok(report))).collect() };
-    assert_eq!((survey.problem(2), survey.problem(3)), (Some(ServerProblem::Diverged), Some(ServerProblem::OutOfSpace)));
+    let report = ServerReport {
+        applied: Some(1),
+        is_in_touch: true,
+        is_stopping: false,
+        is_fetching_events: false,
+    };
+    let survey = Survey {
+        servers: servers(&world),
+        reports: (1..=4).map(|server| (server, Ok(report))).collect(),
+    };
+    assert_eq!(
+        (survey.problem(2), survey.problem(3)),
+        (Some(ServerProblem::Diverged), Some(ServerProblem::OutOfSpace))
+    );
     let next = |wanted| successor(&survey.servers, 1, wanted, &survey.healthy());
-    assert_eq!([None, Some(4), Some(2)].map(next), [Ok(4), Ok(4), Err(ServerRejection::CannotLead(2))]);
+    assert_eq!(
+        [None, Some(4), Some(2)].map(next),
+        [Ok(4), Ok(4), Err(ServerRejection::CannotLead(2))]
+    );
 }
 
 #[test]
 fn server_is_behind_an_entry_until_it_says_that_it_applied_it() {
-    let at = |applied| Ok(ServerReport { applied, is_in_touch: true, is_stopping: false, is_fetching_events: false });
-    let reports = [(1, at(Some(7))), (2, at(Some(6))), (3, at(None)), (4, Err("off".to_owned()))].into();
+    let at = |applied| {
+        Ok(ServerReport {
+            applied,
+            is_in_touch: true,
+            is_stopping: false,
+            is_fetching_events: false,
+        })
+    };
+    let reports =
+        [(1, at(Some(7))), (2, at(Some(6))), (3, at(None)), (4, Err("off".to_owned()))].into();
     let survey = Survey { servers: servers(&with_voters(5)), reports };
     assert_eq!((survey.behind(7), survey.behind(6)), ([2, 3, 4, 5].into(), [3, 4, 5].into()));
 }
@@ -223,7 +295,12 @@ fn server_is_behind_an_entry_until_it_says_that_it_applied_it() {
 fn server_may_have_the_last_events_while_all_healthy_ones_that_stay_fetch() {
     let mut world = with_voters(4);
     world.ok(remove(4, &[1, 2, 3], false));
-    let fetching = ServerReport { applied: Some(1), is_in_touch: true, is_stopping: false, is_fetching_events: true };
+    let fetching = ServerReport {
+        applied: Some(1),
+        is_in_touch: true,
+        is_stopping: false,
+        is_fetching_events: true,
+    };
     let complete = ServerReport { is_fetching_events: false, ..fetching };
     let (empty, silent) = (ServerReport { applied: None, ..complete }, || Err("off".to_owned()));
     for (reports, expected) in [
@@ -240,30 +317,46 @@ fn server_may_have_the_last_events_while_all_healthy_ones_that_stay_fetch() {
 
 #[test]
 fn report_of_an_older_program_is_read() {
-    let report: ServerReport = serde_json::from_str(r#"{"applied":1,"is_in_touch":true,"is_stopping":false}"#).unwrap();
+    let report: ServerReport =
+        serde_json::from_str(r#"{"applied":1,"is_in_touch":true,"is_stopping":false}"#).unwrap();
     assert!(!report.is_fetching_events);
 }
 
 #[test]
 fn minority_is_blamed_for_another_chain_also_when_it_leads() {
-    let heads = |heads: &[u8]| (1..).zip(heads.iter().map(|head| Digest::of(&[*head]))).collect::<BTreeMap<u64, _>>();
+    let heads = |heads: &[u8]| {
+        (1..).zip(heads.iter().map(|head| Digest::of(&[*head]))).collect::<BTreeMap<u64, _>>()
+    };
     assert_eq!(diverged(&heads(b"abb"), 3, 1), [1]);
     assert_eq!(diverged(&heads(b"ab"), 2, 1), [2]);
     assert!(diverged(&heads(b"ab"), 3, 1).is_empty() && diverged(&heads(b"aaa"), 3, 1).is_empty());
     assert_eq!(diverged(&heads(b"abbb"), 5, 1), [1]);
-    assert!(diverged(&heads(b"abb"), 5, 1).is_empty(), "the two that did not answer could turn the count");
+    assert!(
+        diverged(&heads(b"abb"), 5, 1).is_empty(),
+        "the two that did not answer could turn the count"
+    );
 }
 
 /// Takes the leader's next step, if one is due.
 fn step(world: &mut World, raft: &mut RaftMembers, healthy: &BTreeSet<u64>) -> bool {
     let (servers, nobody) = (servers(world), BTreeSet::new());
-    let Some(step) = next_step(&servers, raft, if needs_health(&servers, raft.leader) { healthy } else { &nobody }) else {
+    let Some(step) = next_step(
+        &servers,
+        raft,
+        if needs_health(&servers, raft.leader) { healthy } else { &nobody },
+    ) else {
         return false;
     };
     match step {
-        MembershipStep::AddLearner { server, address } => assert!(raft.addresses.insert(server, address).is_none()),
-        MembershipStep::SetAddress { server, address } => assert!(raft.addresses.insert(server, address).is_some()),
-        MembershipStep::Promote(server) => assert!(healthy.contains(&server) && raft.voters.insert(server)),
+        MembershipStep::AddLearner { server, address } => {
+            assert!(raft.addresses.insert(server, address).is_none())
+        }
+        MembershipStep::SetAddress { server, address } => {
+            assert!(raft.addresses.insert(server, address).is_some())
+        }
+        MembershipStep::Promote(server) => {
+            assert!(healthy.contains(&server) && raft.voters.insert(server))
+        }
         MembershipStep::Remove(server) => {
             raft.addresses.remove(&server).unwrap();
             raft.voters.remove(&server);

@@ -1,7 +1,9 @@
-//! A simulated agent: runs the releases that it is assigned, some time later, and reports its progress. Knows nothing of rollouts.
+//! A simulated agent: runs the releases that it is assigned, some time later, and reports its
+//! progress. Knows nothing of rollouts.
 //!
-//! An instance that leaves keeps running until gateways obey routes without it, however long the servers are away. The real agent is less
-//! strict where an instance stops in place: its drain alone gives connected gateways the time.
+//! An instance that leaves keeps running until gateways obey routes without it, however long the
+//! servers are away. The real agent is less strict where an instance stops in place: its drain
+//! alone gives connected gateways the time.
 
 mod workload;
 
@@ -37,7 +39,8 @@ pub enum PortState {
     Stopped,
 }
 
-/// Conditions of one step of a workload. `in_place` and `taken` are set only while it fetches or starts.
+/// Conditions of one step of a workload. `in_place` and `taken` are set only while it fetches or
+/// starts.
 #[derive(Default)]
 struct Luck {
     /// Whether an instance that is started fails.
@@ -132,7 +135,8 @@ pub struct Agent {
     machines: u64,
     /// None once it has sent the reports with which its target counts as connected.
     returning: Option<ReturningAgent>,
-    /// The message that must be applied before its target counts as connected, and the last of its session that is.
+    /// The message that must be applied before its target counts as connected, and the last of its
+    /// session that is.
     awaited: u64,
     applied: u64,
 }
@@ -182,13 +186,20 @@ impl Agent {
         self.ports.values_mut().for_each(|port| *port = PortState::Died);
     }
 
-    /// Whether a server that assigns this sends it: it differs from what the agent follows, or a rollout assigned it anew.
-    pub fn is_news(&self, pipeline: &PipelineName, Desired { release, environment, by, ports, beside }: &Desired) -> bool {
+    /// Whether a server that assigns this sends it: it differs from what the agent follows, or a
+    /// rollout assigned it anew.
+    pub fn is_news(
+        &self,
+        pipeline: &PipelineName,
+        Desired { release, environment, by, ports, beside }: &Desired,
+    ) -> bool {
         match self.workloads.get(pipeline) {
             None => release.is_some() || by.is_some(),
             Some(workload) => {
                 let has_other_ports = ports.is_some() && *ports != workload.ports;
-                let is_moved = environment.as_ref().is_some_and(|environment| *environment != workload.environment);
+                let is_moved = environment
+                    .as_ref()
+                    .is_some_and(|environment| *environment != workload.environment);
                 (&workload.assigned, &workload.beside) != (release, beside)
                     || is_moved
                     || has_other_ports
@@ -197,8 +208,13 @@ impl Agent {
         }
     }
 
-    /// Assigns the release of a pipeline. Ignores a pipeline of which nothing should run and nothing ever did, unless a rollout assigned that.
-    pub fn assign(&mut self, pipeline: &PipelineName, Desired { release: assigned, environment, by, ports, beside }: Desired) {
+    /// Assigns the release of a pipeline. Ignores a pipeline of which nothing should run and
+    /// nothing ever did, unless a rollout assigned that.
+    pub fn assign(
+        &mut self,
+        pipeline: &PipelineName,
+        Desired { release: assigned, environment, by, ports, beside }: Desired,
+    ) {
         if assigned.is_none() && by.is_none() && !self.workloads.contains_key(pipeline) {
             return;
         }
@@ -244,10 +260,18 @@ impl Agent {
                 Behavior::Bad(of) => u64::from(self.number) % of == 0,
                 Behavior::Slow => random.chance(40),
             };
-            let mut luck = Luck { unlucky, recovers: !matches!(behavior, Behavior::Bad(_)), faults, ..Luck::default() };
+            let mut luck = Luck {
+                unlucky,
+                recovers: !matches!(behavior, Behavior::Bad(_)),
+                faults,
+                ..Luck::default()
+            };
             if matches!(workload.progress, Progress::Fetching | Progress::Starting) {
                 let others = self.workloads.iter().filter(|(other, _)| *other != pipeline);
-                luck.taken = others.flat_map(|(_, workload)| &workload.instances).map(|instance| instance.port).collect();
+                luck.taken = others
+                    .flat_map(|(_, workload)| &workload.instances)
+                    .map(|instance| instance.port)
+                    .collect();
                 luck.in_place = workload.assigned.as_ref().is_some_and(&is_in_place);
             }
             self.workloads.values_mut().nth(place).unwrap().work(&luck, random, &mut self.ports);
@@ -257,10 +281,11 @@ impl Agent {
     /// Handles `Routed`: gateways obey routes that take the message `sequence` into account.
     pub fn routed(&mut self, sequence: u64) {
         for workload in self.workloads.values_mut() {
-            workload.is_routed |= workload.said.as_ref().is_some_and(|(said_in, _)| *said_in <= sequence);
+            workload.is_routed |=
+                workload.said.as_ref().is_some_and(|(said_in, _)| *said_in <= sequence);
             for instance in &mut workload.instances {
-                instance.is_confirmed |=
-                    instance.role == Role::Leaving && instance.shown_leaving.is_some_and(|shown| shown <= sequence);
+                instance.is_confirmed |= instance.role == Role::Leaving
+                    && instance.shown_leaving.is_some_and(|shown| shown <= sequence);
             }
         }
     }
@@ -277,7 +302,9 @@ impl Agent {
                 }
                 (workload.said, workload.is_routed) = (Some((sequence, report.clone())), false);
                 reports.push(report);
-                for instance in workload.instances.iter_mut().filter(|instance| instance.role == Role::Leaving) {
+                for instance in
+                    workload.instances.iter_mut().filter(|instance| instance.role == Role::Leaving)
+                {
                     instance.shown_leaving.get_or_insert(sequence);
                 }
             }
@@ -289,15 +316,22 @@ impl Agent {
         if let Some(returning) = &mut self.returning {
             returning.report(sequence, &reports);
         }
-        Some((ReportOrigin { agent: self.id.clone(), incarnation: self.incarnation, sequence }, reports))
+        Some((
+            ReportOrigin { agent: self.id.clone(), incarnation: self.incarnation, sequence },
+            reports,
+        ))
     }
 
-    /// Begins a session. Where the server knows the newest reports, only those are repeated that gateways may not know.
+    /// Begins a session. Where the server knows the newest reports, only those are repeated that
+    /// gateways may not know.
     pub fn welcomed(&mut self, reports_known: bool) {
         let next = if self.workloads.is_empty() { 0 } else { self.sequence + 1 };
         self.returning = (!reports_known).then(|| ReturningAgent::new(next));
         (self.awaited, self.applied) = (0, 0);
-        self.workloads.values_mut().filter(|workload| !reports_known || !workload.is_routed).for_each(Workload::repeat);
+        self.workloads
+            .values_mut()
+            .filter(|workload| !reports_known || !workload.is_routed)
+            .for_each(Workload::repeat);
     }
 
     /// Handles `Acknowledged`: its messages up to `sequence` are in state.
@@ -305,13 +339,19 @@ impl Agent {
         self.applied = self.applied.max(sequence);
     }
 
-    /// Returns the reports that its server adds, once the agent has said how its target is now. `view` is the server's.
+    /// Returns the reports that its server adds, once the agent has said how its target is now.
+    /// `view` is the server's.
     pub fn complete_reports(&mut self, view: &Snapshot) -> Option<(ReportOrigin, Vec<Report>)> {
         let (returning, target) = self.returning.as_ref().zip(self.target)?;
         let sequence = returning.sufficient(&view.pipelines(target))?;
         let missing = returning.missing_reports(&view.tables, target, &self.id).unwrap();
         (self.awaited, self.returning) = (sequence, None);
-        (!missing.is_empty()).then(|| (ReportOrigin { agent: self.id.clone(), incarnation: self.incarnation, sequence }, missing))
+        (!missing.is_empty()).then(|| {
+            (
+                ReportOrigin { agent: self.id.clone(), incarnation: self.incarnation, sequence },
+                missing,
+            )
+        })
     }
 
     /// Whether its target counts as connected.
@@ -321,7 +361,10 @@ impl Agent {
 
     /// Whether an instance is still to be stopped.
     pub fn has_leaving(&self) -> bool {
-        self.workloads.values().flat_map(|workload| &workload.instances).any(|instance| instance.role == Role::Leaving)
+        self.workloads
+            .values()
+            .flat_map(|workload| &workload.instances)
+            .any(|instance| instance.role == Role::Leaving)
     }
 
     /// Lets instances stop without waiting for gateways, which breaks invariant 12.

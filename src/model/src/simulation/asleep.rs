@@ -1,5 +1,5 @@
-//! Asserts that no rollout misses its next step: the leader's actors sleep until a change concerns their rollout or its time has come, and
-//! until then the decision must not change.
+//! Asserts that no rollout misses its next step: the leader's actors sleep until a change concerns
+//! their rollout or its time has come, and until then the decision must not change.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,8 @@ struct Sleep {
 }
 
 impl Asleep {
-    /// Takes in the leader's present decision. Returns an error where it is another one than before, and nothing would have woken the leader.
+    /// Takes in the leader's present decision. Returns an error where it is another one than
+    /// before, and nothing would have woken the leader.
     pub fn decided(
         &mut self,
         tables: &MemoryTables,
@@ -45,10 +46,15 @@ impl Asleep {
             && until.is_none_or(|until| seen.elapsed < until)
             && !decision.is_like(&before)
         {
-            return Err(format!("{} slept until {until:?} through {decision:?}, after {before:?}", rollout.id));
+            return Err(format!(
+                "{} slept until {until:?} through {decision:?}, after {before:?}",
+                rollout.id
+            ));
         }
         // Planning waits for no change.
-        if decision.action.is_none() && decision.waits_for != Some(WaitReason::Blocked(BlockReason::Planning)) {
+        if decision.action.is_none()
+            && decision.waits_for != Some(WaitReason::Blocked(BlockReason::Planning))
+        {
             let inputs = RolloutInputs::from_tables(tables, rollout).unwrap();
             let until = next_due(tables, rollout, seen, decision).unwrap();
             self.rollouts.insert(rollout.id, Sleep { inputs, until, decision: decision.clone() });
@@ -75,5 +81,10 @@ impl Asleep {
 }
 
 fn is_about_presence(change: &Change) -> bool {
-    matches!(change, Change::Presence(_) | Change::LostTargets(_) | Change::Removed(Table::Presence | Table::LostTargets, _))
+    matches!(
+        change,
+        Change::Presence(_)
+            | Change::LostTargets(_)
+            | Change::Removed(Table::Presence | Table::LostTargets, _)
+    )
 }

@@ -1,4 +1,5 @@
-//! Coverage that histories should reach: every transition of the state machines, and every fault and action that the simulation can draw.
+//! Coverage that histories should reach: every transition of the state machines, and every fault
+//! and action that the simulation can draw.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,8 @@ use crate::{build::BuildState, rollout::RolloutState};
 pub type Arrow = (&'static str, String, String);
 
 /// The transition that the state machine allows and the rules never take: a rollback has no canary.
-const IMPOSSIBLE: [(RolloutState, RolloutState); 1] = [(RolloutState::CanaryCheck, RolloutState::Failed)];
+const IMPOSSIBLE: [(RolloutState, RolloutState); 1] =
+    [(RolloutState::CanaryCheck, RolloutState::Failed)];
 
 /// Faults and actions that histories count.
 pub const HAPPENINGS: [&str; 70] = [

@@ -1,5 +1,5 @@
-//! One history: a small cluster of servers, agents, gateways, runners and people, in which the leader may be deposed at any step. One seed
-//! determines everything that happens.
+//! One history: a small cluster of servers, agents, gateways, runners and people, in which the
+//! leader may be deposed at any step. One seed determines everything that happens.
 
 mod builds;
 mod changes;
@@ -107,7 +107,8 @@ pub struct History {
 }
 
 impl History {
-    /// Applies at least `least` commands with faults, and then continues without faults until everything has ended.
+    /// Applies at least `least` commands with faults, and then continues without faults until
+    /// everything has ended.
     pub fn run(&mut self, least: usize) -> Step {
         let _removal = Removal::of(match self.plant {
             Some(Plant::Removed(check)) => Some(check),
@@ -125,7 +126,10 @@ impl History {
                 self.rogue()?;
             }
             if steps > least * 30 {
-                return Err(format!("only {} commands were applied in {steps} steps", self.applied));
+                return Err(format!(
+                    "only {} commands were applied in {steps} steps",
+                    self.applied
+                ));
             }
             self.step()?;
         }
@@ -167,7 +171,11 @@ impl History {
 
     pub fn cordoned(&self) -> roaring::RoaringBitmap {
         let targets = state::targets(&self.world.tables);
-        targets.into_iter().filter(|target| target.cordoned.is_some()).map(|target| target.index).collect()
+        targets
+            .into_iter()
+            .filter(|target| target.cordoned.is_some())
+            .map(|target| target.index)
+            .collect()
     }
 
     /// Applies a command, by the planted rules where there are some, and checks the invariants.
@@ -193,16 +201,24 @@ impl History {
         if self.trace.len() == self.trace_max {
             self.trace.pop_front();
         }
-        self.trace.push_back((if outcome.is_ok() { "applied" } else { "rejected" }, self.world.index, command));
+        self.trace.push_back((
+            if outcome.is_ok() { "applied" } else { "rejected" },
+            self.world.index,
+            command,
+        ));
         checked?;
         Ok(outcome.ok())
     }
 
-    /// The last commands with their outcomes, a line each. Lines are cut, unless more commands than usual were asked for.
+    /// The last commands with their outcomes, a line each. Lines are cut, unless more commands than
+    /// usual were asked for.
     pub fn last_commands(&self) -> String {
         let line = |(what, index, command): &(&str, u64, Command)| {
             let text = format!("{what} at {index}, by {}: {:?}", command.principal, command.action);
-            text.chars().take(if self.trace_max > TRACE { usize::MAX } else { TRACE_CHARS }).chain(['\n']).collect::<String>()
+            text.chars()
+                .take(if self.trace_max > TRACE { usize::MAX } else { TRACE_CHARS })
+                .chain(['\n'])
+                .collect::<String>()
         };
         self.trace.iter().map(line).collect()
     }
@@ -234,7 +250,10 @@ impl History {
             if let Some(first) = first {
                 self.note("command retried");
                 let again = self.propose(command)?.ok_or("a retried command was rejected")?;
-                if !again.outcome.replayed || again.outcome.subject != first.outcome.subject || !again.events.is_empty() {
+                if !again.outcome.replayed
+                    || again.outcome.subject != first.outcome.subject
+                    || !again.events.is_empty()
+                {
                     return Err("a retried command was carried out twice".into());
                 }
             }

@@ -1,8 +1,10 @@
-//! Ten years of machines that join, renew, go off for months and are revoked, while clocks jump by years, servers are replaced or all down
-//! for a month, and the CA is rotated twice: nobody is locked out who was not revoked, and nobody is let in who was. The rules are the
-//! real ones; a CA is its number, and the crate `security` tests that real chains verify as [`verifies`] says.
+//! Ten years of machines that join, renew, go off for months and are revoked, while clocks jump by
+//! years, servers are replaced or all down for a month, and the CA is rotated twice: nobody is
+//! locked out who was not revoked, and nobody is let in who was. The rules are the real ones; a CA
+//! is its number, and the crate `security` tests that real chains verify as [`verifies`] says.
 //!
-//! `IDENTITIES=50000` gives the full size, `SEED` another history, and `VISIT_EVERY=N` lets each machine act only every Nth day.
+//! `IDENTITIES=50000` gives the full size, `SEED` another history, and `VISIT_EVERY=N` lets each
+//! machine act only every Nth day.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +31,8 @@ use crate::{
 const DAYS: u64 = 3650;
 /// The first day, in 2026.
 const BEGINNING: u64 = 20_454;
-/// Days after its last renewal by which a machine is back, without those of outages. Later it would need an administrator.
+/// Days after its last renewal by which a machine is back, without those of outages. Later it would
+/// need an administrator.
 const AWAY_DAYS_MAX: u64 = 119;
 
 /// Whether a machine that trusts the CA `trusted` accepts a certificate of the CA `signer`.
@@ -63,7 +66,8 @@ struct Server {
 impl Server {
     fn accepts(&self, other: &Server) -> bool {
         let is_signed = || verifies(self.authority, other.authority);
-        identify(&self.state, 1, &Claims::of_server(other.id, 1), hash(other.key), is_signed) == Ok(other.id)
+        identify(&self.state, 1, &Claims::of_server(other.id, 1), hash(other.key), is_signed)
+            == Ok(other.id)
     }
 }
 
@@ -84,7 +88,11 @@ struct History {
 }
 
 impl History {
-    fn run(seed: u64, identities: u64, visit_every: u64) -> Result<BTreeMap<&'static str, u64>, &'static str> {
+    fn run(
+        seed: u64,
+        identities: u64,
+        visit_every: u64,
+    ) -> Result<BTreeMap<&'static str, u64>, &'static str> {
         let (world, random, (servers, counts)) = (World::new(), Random(seed), Default::default());
         let mut history = Self {
             world,
@@ -100,10 +108,13 @@ impl History {
             counts,
         };
         history.found()?;
-        let mut machines = (0..identities).map(|number| history.join_machine(number)).collect::<Result<Vec<_>, _>>()?;
+        let mut machines = (0..identities)
+            .map(|number| history.join_machine(number))
+            .collect::<Result<Vec<_>, _>>()?;
         while history.day < DAYS {
             history.begin_day()?;
-            for number in (history.days_up % visit_every..identities).step_by(visit_every as usize) {
+            for number in (history.days_up % visit_every..identities).step_by(visit_every as usize)
+            {
                 history.visit(number, &mut machines[number as usize])?;
             }
         }
@@ -136,12 +147,16 @@ impl History {
 
     fn apply(&mut self, action: impl Into<Action>) -> Result<(), &'static str> {
         let monotonic = MonotonicTime { run: self.run, elapsed: Millis(self.day * DAY.0) };
-        let command = Command { at: self.clock(self.clock_offset), monotonic, ..self.world.command(action) };
+        let command =
+            Command { at: self.clock(self.clock_offset), monotonic, ..self.world.command(action) };
         self.world.execute(&command).map(drop).map_err(|rejection| rejection.code())
     }
 
     fn denial(&self, key: u64, usage: Usage) -> Option<Denial> {
-        match Proof::Key(hash(key)).check(&self.world.tables, usage, self.clock(self.clock_offset)).unwrap() {
+        match Proof::Key(hash(key))
+            .check(&self.world.tables, usage, self.clock(self.clock_offset))
+            .unwrap()
+        {
             Finding::Valid(_) => None,
             Finding::Denied(_, denial) => Some(denial),
             Finding::Unknown => Some(Denial::UnknownCertificate),
@@ -162,8 +177,11 @@ impl History {
     }
 
     fn join_server(&mut self) -> Result<(), &'static str> {
-        let (token, key, id) =
-            (self.join_token(Role::Server)?, self.secret(), Servers::load(&self.world.tables).unwrap().next_id);
+        let (token, key, id) = (
+            self.join_token(Role::Server)?,
+            self.secret(),
+            Servers::load(&self.world.tables).unwrap().next_id,
+        );
         self.apply(join(token, key, Applicant::Server(server_info(id).into())))?;
         self.servers.push(Server { id, key, authority: self.authority, state: Servers::default() });
         Ok(())
@@ -174,18 +192,32 @@ impl History {
         for _ in 0..=u8::from(self.happens("answers lost", 4)) {
             self.apply(join(token, key, agent(&format!("web-{number}"))))?;
         }
-        ensure(self.apply(join(token, other_key, agent("intruder"))).is_err(), "let in by a used-up token")?;
-        Ok(Machine { key, authority: self.authority, received_at: self.clock(0), ..Machine::default() })
+        ensure(
+            self.apply(join(token, other_key, agent("intruder"))).is_err(),
+            "let in by a used-up token",
+        )?;
+        Ok(Machine {
+            key,
+            authority: self.authority,
+            received_at: self.clock(0),
+            ..Machine::default()
+        })
     }
 
     fn begin_day(&mut self) -> Result<(), &'static str> {
         let (token, key) = (self.join_token(Role::Agent)?, self.secret());
-        ensure(self.apply(join(token, key, agent("web-0"))).is_err(), "let in under another's name")?;
+        ensure(
+            self.apply(join(token, key, agent("web-0"))).is_err(),
+            "let in under another's name",
+        )?;
         (self.day, self.days_up) = (self.day + 1, self.days_up + 1);
         if self.happens("jumps of the servers' clocks", 60) {
             self.clock_offset = self.jump();
         }
-        ensure(self.apply(join(token, key, agent("intruder"))).is_err(), "let in by an expired token")?;
+        ensure(
+            self.apply(join(token, key, agent("intruder"))).is_err(),
+            "let in by an expired token",
+        )?;
         if self.apply(ClusterAction::ConfirmTime).is_ok() {
             self.count("jumps adopted");
         }
@@ -201,21 +233,30 @@ impl History {
         Ok(())
     }
 
-    /// The first server leads. The others lag, for weeks at times, and must get through to it and it to them.
+    /// The first server leads. The others lag, for weeks at times, and must get through to it and
+    /// it to them.
     fn meet_servers(&mut self) -> Result<(), &'static str> {
         let removed = self.happens("servers replaced", 300).then(|| self.servers.remove(1));
         if let Some(removed) = &removed {
-            self.apply(ServerAction::Remove { server: removed.id, healthy: BTreeSet::new(), force: true })?;
+            self.apply(ServerAction::Remove {
+                server: removed.id,
+                healthy: BTreeSet::new(),
+                force: true,
+            })?;
             self.apply(ServerAction::FinishRemoval { server: removed.id })?;
             self.join_server()?;
         }
         for (position, server) in self.servers.iter_mut().enumerate() {
             if position == 0 || self.random.chance(3) {
-                (server.state, server.authority) = (Servers::load(&self.world.tables).unwrap(), self.authority);
+                (server.state, server.authority) =
+                    (Servers::load(&self.world.tables).unwrap(), self.authority);
             }
         }
         let leader = &self.servers[0];
-        ensure(self.servers.iter().all(|server| leader.accepts(server) && server.accepts(leader)), "server locked out")?;
+        ensure(
+            self.servers.iter().all(|server| leader.accepts(server) && server.accepts(leader)),
+            "server locked out",
+        )?;
         ensure(removed.is_none_or(|removed| !leader.accepts(&removed)), "removed server let in")
     }
 
@@ -225,8 +266,8 @@ impl History {
             *machine = Machine { stolen_key: Some(machine.key), ..self.join_machine(number)? };
         }
         if let Some(key) = machine.stolen_key {
-            let is_refused =
-                self.denial(key, Usage::Other).is_some() && self.apply(IdentityAction::Renew { token: id(key) }).is_err();
+            let is_refused = self.denial(key, Usage::Other).is_some()
+                && self.apply(IdentityAction::Renew { token: id(key) }).is_err();
             ensure(is_refused, "revoked machine let in")?;
         }
         if self.days_up < machine.off_until {
@@ -236,21 +277,32 @@ impl History {
             machine.clock_offset = self.jump();
         }
         ensure(verifies(machine.authority, self.authority), "machine does not trust the servers")?;
-        let (denial, now) = (self.denial(machine.key, Usage::Other), self.clock(machine.clock_offset));
+        let (denial, now) =
+            (self.denial(machine.key, Usage::Other), self.clock(machine.clock_offset));
         if denial.is_some() {
-            ensure(denial == Some(Denial::CertificateExpired) && machine.off_until > 0, "machine locked out")?;
+            ensure(
+                denial == Some(Denial::CertificateExpired) && machine.off_until > 0,
+                "machine locked out",
+            )?;
             self.count("renewals after expiry");
         }
-        // A visit stands for all days since the last one: a clock that jumped back by just so many looks unchanged only on one of them.
-        let is_due = (0..self.visit_every).any(|ago| is_renewal_due(machine.received_at, Timestamp(now.0 - ago * DAY.0)));
+        // A visit stands for all days since the last one: a clock that jumped back by just so many
+        // looks unchanged only on one of them.
+        let is_due = (0..self.visit_every)
+            .any(|ago| is_renewal_due(machine.received_at, Timestamp(now.0 - ago * DAY.0)));
         if denial.is_some() || is_due {
             let is_renewed = self.denial(machine.key, Usage::Renewal).is_none()
                 && self.apply(IdentityAction::Renew { token: id(machine.key) }).is_ok();
-            ensure(is_renewed && self.denial(machine.key, Usage::Other).is_none(), "machine locked out")?;
+            ensure(
+                is_renewed && self.denial(machine.key, Usage::Other).is_none(),
+                "machine locked out",
+            )?;
             self.count("renewals");
-            *machine = Machine { authority: self.authority, received_at: now, off_until: 0, ..*machine };
+            *machine =
+                Machine { authority: self.authority, received_at: now, off_until: 0, ..*machine };
             if self.happens("machines off", 300 / self.visit_every) {
-                machine.off_until = self.days_up + 1 + self.random.next() % (AWAY_DAYS_MAX + 1 - self.visit_every);
+                machine.off_until =
+                    self.days_up + 1 + self.random.next() % (AWAY_DAYS_MAX + 1 - self.visit_every);
             }
         }
         Ok(())
@@ -259,12 +311,17 @@ impl History {
 
 #[test]
 fn in_ten_years_only_revoked_machines_are_locked_out() {
-    let setting = |variable: &str, default: u64| std::env::var(variable).map_or(default, |text| text.parse().unwrap());
+    let setting = |variable: &str, default: u64| {
+        std::env::var(variable).map_or(default, |text| text.parse().unwrap())
+    };
     let (seed, identities) = (setting("SEED", 1), setting("IDENTITIES", 20));
-    let counts =
-        History::run(seed, identities, setting("VISIT_EVERY", 1)).unwrap_or_else(|broken| panic!("SEED={seed}: {broken}"));
+    let counts = History::run(seed, identities, setting("VISIT_EVERY", 1))
+        .unwrap_or_else(|broken| panic!("SEED={seed}: {broken}"));
     println!("{identities} identities, seed {seed}: {counts:?}");
-    assert!(counts.len() == 11 && counts["rotations"] == 2 && counts.values().all(|count| *count > 0), "{counts:?}");
+    assert!(
+        counts.len() == 11 && counts["rotations"] == 2 && counts.values().all(|count| *count > 0),
+        "{counts:?}"
+    );
 }
 
 #[test]

@@ -1,7 +1,9 @@
-//! The invariants (listed in the simulation's head), as assertions over state and events after every command. They use their own records
-//! of what was reported and changed, never functions of the rules that they check.
+//! The invariants (listed in the simulation's head), as assertions over state and events after
+//! every command. They use their own records of what was reported and changed, never functions of
+//! the rules that they check.
 //!
-//! Records that a command did not touch are checked every [`EVERYTHING_EVERY`] commands and at the end of a history.
+//! Records that a command did not touch are checked every [`EVERYTHING_EVERY`] commands and at the
+//! end of a history.
 
 mod availability;
 mod builds;
@@ -35,7 +37,8 @@ use crate::{
 
 const EVERYTHING_EVERY: usize = 64;
 
-/// Number of commands after which the desired state of targets is compared with the events about it.
+/// Number of commands after which the desired state of targets is compared with the events about
+/// it.
 const DESIRED_EVERY: usize = 8;
 
 type Check = Result<(), String>;
@@ -62,7 +65,8 @@ pub struct Checks {
     present: BTreeMap<u64, RoaringBitmap>,
     lost: RoaringBitmap,
     disturbances: BTreeMap<Place, Disturbance>,
-    /// Stragglers that were assigned the stable release while they served, and that have not been healthy since.
+    /// Stragglers that were assigned the stable release while they served, and that have not been
+    /// healthy since.
     caught_up: BTreeMap<Place, RoaringBitmap>,
     /// Targets that each rollout has reverted.
     reverted: BTreeMap<RolloutId, RoaringBitmap>,
@@ -92,19 +96,31 @@ pub struct Checks {
 impl Checks {
     /// Takes over the state from which the history starts.
     pub fn begin(&mut self, world: &World) {
-        self.head = world.applied.iter().rev().find_map(|applied| applied.events.last()).map(|event| event.chain_hash());
+        self.head = world
+            .applied
+            .iter()
+            .rev()
+            .find_map(|applied| applied.events.last())
+            .map(|event| event.chain_hash());
         for presence in [1, 2, 3] {
             self.present.insert(presence, state::connected_to(&world.tables, presence));
         }
     }
 
-    pub fn rejected(&mut self, history: &History, command: &Command, rejection: &Rejection) -> Check {
+    pub fn rejected(
+        &mut self,
+        history: &History,
+        command: &Command,
+        rejection: &Rejection,
+    ) -> Check {
         let is_end = |id: RolloutId| history.rollout(id).state.is_end();
         match &command.action {
             Action::Rollout(RolloutAction::Abort { rollout, .. }) if !is_end(*rollout) => {
                 Err(format!("9: the abort of {rollout} was refused: {rejection}"))
             }
-            _ if history.is_stale(command) && !matches!(rejection, Rejection::StaleEpoch { .. }) => {
+            _ if history.is_stale(command)
+                && !matches!(rejection, Rejection::StaleEpoch { .. }) =>
+            {
                 Err(format!("3: a stale command was refused for another reason: {rejection}"))
             }
             _ => Ok(()),
@@ -129,7 +145,11 @@ impl Checks {
         if self.commands.is_multiple_of(DESIRED_EVERY) {
             self.desired(history)?;
         }
-        if self.commands.is_multiple_of(EVERYTHING_EVERY) { self.everything(history) } else { Ok(()) }
+        if self.commands.is_multiple_of(EVERYTHING_EVERY) {
+            self.everything(history)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks all records, including those that no command was about.
@@ -145,7 +165,8 @@ impl Checks {
         self.desired(history)
     }
 
-    /// 10: each transition is one of the state machine and has exactly one event, in one unbroken chain.
+    /// 10: each transition is one of the state machine and has exactly one event, in one unbroken
+    /// chain.
     fn events(&mut self, applied: &Applied) -> Check {
         self.moved.clear();
         for event in &applied.events {
@@ -165,7 +186,10 @@ impl Checks {
             let known = self.states.get(&event.subject).cloned();
             let first = if event.kind.is_build_transition() { "" } else { "blocked" };
             if known.as_deref().unwrap_or(first) != from {
-                return Err(format!("10: {} goes from {from} to {to}, but it was {known:?}", event.subject));
+                return Err(format!(
+                    "10: {} goes from {from} to {to}, but it was {known:?}",
+                    event.subject
+                ));
             }
             self.states.insert(event.subject.clone(), to.clone());
             if let Subject::Rollout(id) = event.subject {
@@ -174,7 +198,10 @@ impl Checks {
             let half = if event.kind.is_build_transition() { "build" } else { "rollout" };
             let arrow = (half, from.clone(), to.clone());
             if !super::coverage::is_arrow(&arrow) {
-                return Err(format!("10: {} goes from {from} to {to}, which is no transition", event.subject));
+                return Err(format!(
+                    "10: {} goes from {from} to {to}, which is no transition",
+                    event.subject
+                ));
             }
             self.transitions.insert(arrow);
         }
@@ -183,6 +210,10 @@ impl Checks {
 
     fn same_state(&self, subject: Subject, state: &str) -> Check {
         let announced = self.states.get(&subject).map_or("blocked", String::as_str);
-        if announced == state { Ok(()) } else { Err(format!("10: {subject} is {state}, but its events say {announced}")) }
+        if announced == state {
+            Ok(())
+        } else {
+            Err(format!("10: {subject} is {state}, but its events say {announced}"))
+        }
     }
 }

@@ -1,5 +1,6 @@
-//! A seeded simulation of the rules: several environments and pipelines, agents that fail and move, servers that fall silent, clocks that
-//! jump, gateways that lag, leaders that are deposed and people who interfere. The invariants are checked after every command.
+//! A seeded simulation of the rules: several environments and pipelines, agents that fail and move,
+//! servers that fall silent, clocks that jump, gateways that lag, leaders that are deposed and
+//! people who interfere. The invariants are checked after every command.
 //!
 //! | invariant | asserted in | check of the rules | broken around them |
 //! |---|---|---|---|
@@ -25,8 +26,9 @@
 //! | sleeping rollouts | `asleep` | | |
 //! | everything ends | `history/settle` | | `Stuck` |
 //!
-//! `SEEDS=N` runs N histories, `SEED=N` the one of seed N, and `SEED=N HISTORIES=M` runs M histories from seed N on, as `cargo xtask
-//! simulate` does in an optimized build. `TRACE=N` prints the last N commands of a failure.
+//! `SEEDS=N` runs N histories, `SEED=N` the one of seed N, and `SEED=N HISTORIES=M` runs M
+//! histories from seed N on, as `cargo xtask simulate` does in an optimized build. `TRACE=N` prints
+//! the last N commands of a failure.
 
 #![allow(clippy::unwrap_used)]
 
@@ -118,10 +120,12 @@ fn threads() -> usize {
 
 /// Runs a history. A panic counts as its failure, so that its seed is reported.
 fn outcome(history: &mut History, length: usize) -> Result<(), String> {
-    catch_unwind(AssertUnwindSafe(|| history.run(length))).unwrap_or_else(|_| Err("it panicked".to_owned()))
+    catch_unwind(AssertUnwindSafe(|| history.run(length)))
+        .unwrap_or_else(|_| Err("it panicked".to_owned()))
 }
 
-/// Runs histories on every processor, until [`FAILURES_MAX`] have failed. Prints failures and progress as they come.
+/// Runs histories on every processor, until [`FAILURES_MAX`] have failed. Prints failures and
+/// progress as they come.
 fn run(first: u64, count: u64) -> Seen {
     let (next, seen) = (AtomicU64::new(0), Mutex::new(Seen::default()));
     thread::scope(|scope| {
@@ -141,7 +145,11 @@ fn run(first: u64, count: u64) -> Seen {
                     }
                     seen.add(history);
                     if seen.histories.is_multiple_of(PROGRESS_EVERY) {
-                        println!("{} of {count} histories, {} failed", seen.histories, seen.failures.len());
+                        println!(
+                            "{} of {count} histories, {} failed",
+                            seen.histories,
+                            seen.failures.len()
+                        );
                     }
                     if seen.failures.len() >= FAILURES_MAX {
                         next.store(count, Ordering::Relaxed);
@@ -160,7 +168,11 @@ fn shrunk(seed: u64) -> String {
         let mut history = History::new(seed, None);
         history.trace_max = number("TRACE").map_or(history.trace_max, |commands| commands as usize);
         if let Err(why) = outcome(&mut history, length) {
-            return format!("after {} commands, faults for {length}: {why}\n{}", history.applied, history.last_commands());
+            return format!(
+                "after {} commands, faults for {length}: {why}\n{}",
+                history.applied,
+                history.last_commands()
+            );
         }
     }
     "it does not fail again".to_owned()
@@ -173,14 +185,25 @@ fn invariants_hold_in_every_history_and_everything_ends() {
     let (first, count) = (first.unwrap_or(0), number("HISTORIES").unwrap_or(default));
     let seen = run(first, count);
     if let Some((seed, why)) = seen.failures.first_key_value() {
-        let failed = format!("{} of {} histories failed: {:?}", seen.failures.len(), seen.histories, seen.failures.keys());
-        panic!("{failed}\n{why}\nto repeat: cargo xtask simulate --seed {seed} --histories 1\n{}", shrunk(*seed));
+        let failed = format!(
+            "{} of {} histories failed: {:?}",
+            seen.failures.len(),
+            seen.histories,
+            seen.failures.keys()
+        );
+        panic!(
+            "{failed}\n{why}\nto repeat: cargo xtask simulate --seed {seed} --histories 1\n{}",
+            shrunk(*seed)
+        );
     }
     let all = arrows();
     let missed: Vec<_> = all.difference(&seen.arrows).collect();
     let share = 100 * (all.len() - missed.len()) / all.len();
     let Seen { applied, rejected, happened, .. } = &seen;
-    println!("{count} histories, {applied} commands, {share} % of {} transitions; rejected: {rejected:?}", all.len());
+    println!(
+        "{count} histories, {applied} commands, {share} % of {} transitions; rejected: {rejected:?}",
+        all.len()
+    );
     println!("happened: {happened:?}");
     println!("not seen: {missed:?}");
     let unknown: Vec<_> = happened.keys().filter(|what| !HAPPENINGS.contains(what)).collect();
@@ -190,13 +213,17 @@ fn invariants_hold_in_every_history_and_everything_ends() {
     let most = if count >= MANY { 0 } else { 2 };
     assert!(count < HISTORIES || never.len() <= most, "never happened: {never:?}");
     let least = if count >= MANY { 96 } else { 85 };
-    assert!(count < HISTORIES || share >= least, "only {share} % of the transitions were covered; not {missed:?}");
+    assert!(
+        count < HISTORIES || share >= least,
+        "only {share} % of the transitions were covered; not {missed:?}"
+    );
 }
 
 #[test]
 fn every_planted_bug_is_noticed() {
     let one = std::env::var("PLANT").ok();
-    let is_chosen = |plant: &Plant| one.as_ref().is_none_or(|one| format!("{plant:?}").contains(one.as_str()));
+    let is_chosen =
+        |plant: &Plant| one.as_ref().is_none_or(|one| format!("{plant:?}").contains(one.as_str()));
     let chosen: Vec<Plant> = Plant::ALL.into_iter().filter(is_chosen).collect();
     let (next, unnoticed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
     let try_next = || {
@@ -204,9 +231,15 @@ fn every_planted_bug_is_noticed() {
         let length = COMMANDS_OF_PLANTS[usize::from(plant.needs_long_histories())];
         let run = |seed| History::new(seed, Some(plant)).run(length).err().map(|why| (seed, why));
         // A bug may break other invariants as well. Only a failure of its own counts.
-        let noticed = (0..HISTORIES_OF_PLANTS).filter_map(run).find(|(_, why)| why.starts_with(plant.notice()));
+        let noticed = (0..HISTORIES_OF_PLANTS)
+            .filter_map(run)
+            .find(|(_, why)| why.starts_with(plant.notice()));
         match noticed {
-            Some((seed, why)) => println!("{plant:?}: {} histories: {:.200}", seed + 1, why.lines().next().unwrap_or_default()),
+            Some((seed, why)) => println!(
+                "{plant:?}: {} histories: {:.200}",
+                seed + 1,
+                why.lines().next().unwrap_or_default()
+            ),
             None => unnoticed.lock().unwrap().push(plant),
         }
         Some(())

@@ -1,5 +1,6 @@
-//! Planted bugs that the simulation must notice: for each invariant a check that is removed from `apply`, and a rule that is broken
-//! around it. Removed checks are noticed by what rogue actors propose.
+//! Planted bugs that the simulation must notice: for each invariant a check that is removed from
+//! `apply`, and a rule that is broken around it. Removed checks are noticed by what rogue actors
+//! propose.
 
 use swell_analysis::Weight;
 
@@ -8,7 +9,9 @@ use crate::{
     apply::Applied,
     build::{Attempt, Build},
     check::Check,
-    command::{Action, ArtifactAction, BuildAction, ClusterAction, Command, FleetAction, RolloutAction},
+    command::{
+        Action, ArtifactAction, BuildAction, ClusterAction, Command, FleetAction, RolloutAction,
+    },
     event::Subject,
     ids::{PipelineName, RolloutId},
     pipeline::Pipeline,
@@ -58,7 +61,8 @@ pub enum Plant {
     EarlyTraffic,
     /// 15: an abort leaves the traffic where it is.
     LateWithdrawal,
-    /// 15: the split is dropped when a rollback ends, although lost targets may still run the release.
+    /// 15: the split is dropped when a rollback ends, although lost targets may still run the
+    /// release.
     ForgottenWithdrawal,
     /// 15: a suspect release keeps its traffic.
     TrustedSuspect,
@@ -133,14 +137,19 @@ impl Plant {
         self == Plant::UncheckedStep || ["14:", "15:"].contains(&self.notice())
     }
 
-    /// Beginning of the failure that notices the bug: the number of its invariant, where it has one.
+    /// Beginning of the failure that notices the bug: the number of its invariant, where it has
+    /// one.
     pub fn notice(self) -> &'static str {
         match self {
             Plant::Concurrency | Plant::Removed(Check::Concurrency) => "1:",
             Plant::TwoAttempts | Plant::Removed(Check::LiveAttempt | Check::Fence) => "2:",
             Plant::StaleEpoch | Plant::Removed(Check::Epoch) => "3:",
-            Plant::Availability | Plant::Removed(Check::Availability | Check::RollbackAvailability) => "4:",
-            Plant::NoVerdict | Plant::UncheckedStep | Plant::WallClockAsBake | Plant::Removed(Check::Verdict) => "5:",
+            Plant::Availability
+            | Plant::Removed(Check::Availability | Check::RollbackAvailability) => "4:",
+            Plant::NoVerdict
+            | Plant::UncheckedStep
+            | Plant::WallClockAsBake
+            | Plant::Removed(Check::Verdict) => "5:",
             Plant::Membership | Plant::Removed(Check::Membership) => "6:",
             Plant::EarlyEnd | Plant::Removed(Check::EveryTargetReverted) => "7:",
             Plant::NoQuarantine | Plant::Removed(Check::Quarantine) => "8:",
@@ -149,22 +158,33 @@ impl Plant {
             Plant::Deleted | Plant::ChangedRelease | Plant::Removed(Check::ArtifactNeeded) => "11:",
             Plant::EarlyDrain | Plant::EagerGateway | Plant::OwnGatewaysOnly => "12:",
             Plant::Removed(Check::LastInstancesStay | Check::LostInstancesLeave) => "12:",
-            Plant::EarlyTraffic | Plant::Removed(Check::HealthyShare | Check::WarmNeedsSplit) => "14:",
+            Plant::EarlyTraffic | Plant::Removed(Check::HealthyShare | Check::WarmNeedsSplit) => {
+                "14:"
+            }
             Plant::LateWithdrawal | Plant::ForgottenWithdrawal | Plant::TrustedSuspect => "15:",
-            Plant::WallClockAsMonotonic | Plant::Removed(Check::Clock | Check::ClockConfirmation) => "time:",
+            Plant::WallClockAsMonotonic
+            | Plant::Removed(Check::Clock | Check::ClockConfirmation) => "time:",
             Plant::LateTruth | Plant::Removed(Check::ReportOrder) => "reports:",
             Plant::Removed(Check::ConnectedIsNotLost) => "lost:",
             Plant::Removed(Check::SharedTarget) => "shared:",
             Plant::Stuck => "liveness:",
-            Plant::Removed(check) => unreachable!("{check:?} is planted by the simulation of identities"),
+            Plant::Removed(check) => {
+                unreachable!("{check:?} is planted by the simulation of identities")
+            }
         }
     }
 }
 
 /// Applies `command` by the broken rules.
-pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Result<Applied, Rejection> {
+pub fn apply(
+    history: &mut History,
+    plant: Plant,
+    mut command: Command,
+) -> Result<Applied, Rejection> {
     match (plant, &mut command.action) {
-        (Plant::StaleEpoch, action) if !matches!(action, Action::Cluster(ClusterAction::BeginEpoch { .. })) => {
+        (Plant::StaleEpoch, action)
+            if !matches!(action, Action::Cluster(ClusterAction::BeginEpoch { .. })) =>
+        {
             command.epoch = None
         }
         (Plant::Concurrency, Action::Build(BuildAction::Assign { build, .. })) => {
@@ -181,10 +201,15 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
                 history.world.tables.put(&build).unwrap();
             }
         }
-        (Plant::Availability, Action::Rollout(RolloutAction::AssignTargets { rollout, targets, .. })) => {
+        (
+            Plant::Availability,
+            Action::Rollout(RolloutAction::AssignTargets { rollout, targets, .. }),
+        ) => {
             let id = *rollout;
             let mut changed = history.rollout(id);
-            *targets = changed.wave_targets(&history.members(&changed.environment)) - &changed.sets.changed - history.cordoned();
+            *targets = changed.wave_targets(&history.members(&changed.environment))
+                - &changed.sets.changed
+                - history.cordoned();
             let (most, spread) = (changed.plan.max_unavailable, changed.plan.spread_zone);
             (changed.plan.max_unavailable, changed.plan.spread_zone) = (u32::MAX, false);
             state::put_rollout(&mut history.world, &changed);
@@ -214,14 +239,24 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
             });
         }
         (Plant::LateWithdrawal, Action::Rollout(RolloutAction::Abort { rollout, .. }))
-        | (Plant::TrustedSuspect, Action::Rollout(RolloutAction::RecordVerdict { rollout, verdict: Verdict::Suspect, .. })) => {
+        | (
+            Plant::TrustedSuspect,
+            Action::Rollout(RolloutAction::RecordVerdict {
+                rollout,
+                verdict: Verdict::Suspect,
+                ..
+            }),
+        ) => {
             let (id, mut before) = (*rollout, None);
             change_split(history, id, |split| before = split.clone());
             let applied = history.world.execute(&command);
             change_split(history, id, |split| *split = before);
             return applied;
         }
-        (Plant::ForgottenWithdrawal, Action::Rollout(RolloutAction::FinishRollback { rollout, .. })) => {
+        (
+            Plant::ForgottenWithdrawal,
+            Action::Rollout(RolloutAction::FinishRollback { rollout, .. }),
+        ) => {
             change_split(history, *rollout, |split| *split = None);
         }
         (Plant::EarlyEnd, Action::Rollout(RolloutAction::RevertTargets { rollout, .. })) => {
@@ -268,7 +303,9 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
             }
         }
         Plant::TwoEvents => {
-            if let Some(event) = applied.events.iter().find(|event| event.kind.is_rollout_transition()).cloned() {
+            if let Some(event) =
+                applied.events.iter().find(|event| event.kind.is_rollout_transition()).cloned()
+            {
                 applied.events.push(event);
             }
         }
@@ -277,7 +314,8 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
                 && id.number > 1
             {
                 let first = crate::ids::ReleaseId { number: 1, ..id.clone() };
-                let mut release: Release = history.world.tables.get(&release_key(&first)).unwrap().unwrap();
+                let mut release: Release =
+                    history.world.tables.get(&release_key(&first)).unwrap().unwrap();
                 release.git_ref = "refs/heads/other".into();
                 history.world.tables.put(&release).unwrap();
             }
@@ -290,7 +328,9 @@ pub fn apply(history: &mut History, plant: Plant, mut command: Command) -> Resul
 /// Changes the split in the deployment of a rollout.
 fn change_split(history: &mut History, id: RolloutId, change: impl FnOnce(&mut Option<Split>)) {
     let rollout = history.rollout(id);
-    if let Some(mut deployment) = state::deployment(&history.world.tables, &rollout.environment, &rollout.pipeline) {
+    if let Some(mut deployment) =
+        state::deployment(&history.world.tables, &rollout.environment, &rollout.pipeline)
+    {
         change(&mut deployment.split);
         history.world.tables.put(&deployment).unwrap();
     }

@@ -1,5 +1,6 @@
-//! A simulated server: proposes the reports of its agents in batches that may be late, repeated or out of order, reads state with a
-//! delay, and has a wall clock that may be wrong. Knows nothing of rollouts.
+//! A simulated server: proposes the reports of its agents in batches that may be late, repeated or
+//! out of order, reads state with a delay, and has a wall clock that may be wrong. Knows nothing of
+//! rollouts.
 
 use std::rc::Rc;
 
@@ -37,7 +38,15 @@ pub struct Server {
 
 impl Server {
     pub fn new(id: u64) -> Self {
-        Self { id, is_up: true, silent_since: None, inbox: Vec::new(), view: Rc::default(), run: 1, wall_offset: 0 }
+        Self {
+            id,
+            is_up: true,
+            silent_since: None,
+            inbox: Vec::new(),
+            view: Rc::default(),
+            run: 1,
+            wall_offset: 0,
+        }
     }
 
     pub fn wall(&self, now: Timestamp) -> Timestamp {
@@ -48,7 +57,8 @@ impl Server {
         MonotonicTime { run: self.id * 1000 + self.run, elapsed: Millis(now.0 - 1000 * self.id) }
     }
 
-    /// Loses its connections. A server whose process died also loses the reports that it had not proposed.
+    /// Loses its connections. A server whose process died also loses the reports that it had not
+    /// proposed.
     pub fn fall_silent(&mut self, is_dead: bool, now: Timestamp) {
         self.is_up = false;
         self.silent_since = Some(now);

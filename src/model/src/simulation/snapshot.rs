@@ -1,4 +1,5 @@
-//! State as of one log index, and what servers derive from it: once, however many agents and gateways ask. Knows nothing of sessions.
+//! State as of one log index, and what servers derive from it: once, however many agents and
+//! gateways ask. Knows nothing of sessions.
 
 use std::{
     cell::OnceCell,
@@ -37,35 +38,60 @@ impl Snapshot {
 
     /// Empty for a target that state does not have.
     pub fn assignments(&self, target: u32) -> &[(PipelineName, Desired)] {
-        self.assignments.get_or_init(|| assignments(&self.tables)).get(&target).map_or(&[], Vec::as_slice)
+        self.assignments
+            .get_or_init(|| assignments(&self.tables))
+            .get(&target)
+            .map_or(&[], Vec::as_slice)
     }
 
     /// The pipelines on which the agent of `target` reports.
     pub fn pipelines(&self, target: u32) -> BTreeSet<PipelineName> {
-        let assigned = self.assignments(target).iter().filter(|(_, desired)| desired.environment.is_some());
+        let assigned =
+            self.assignments(target).iter().filter(|(_, desired)| desired.environment.is_some());
         assigned.map(|(pipeline, _)| pipeline.clone()).collect()
     }
 }
 
 fn assignments(tables: &MemoryTables) -> BTreeMap<u32, Assignments> {
     let places: Vec<_> = state::deployments_at_work(tables)
-        .map(|(deployment, rollout)| (deployment, rollout, state::members(tables, &deployment.environment)))
+        .map(|(deployment, rollout)| {
+            (deployment, rollout, state::members(tables, &deployment.environment))
+        })
         .collect();
-    let leases: Vec<&PortLeases> = tables.records::<PortLeases>().filter(|leases| leases.port.as_str() == "http").collect();
+    let leases: Vec<&PortLeases> =
+        tables.records::<PortLeases>().filter(|leases| leases.port.as_str() == "http").collect();
     let desired = |target: u32, pipeline: &PipelineName| {
-        let leases = leases.iter().find(|leases| leases.chunk == chunk_of(target) && leases.pipeline == *pipeline);
+        let leases = leases
+            .iter()
+            .find(|leases| leases.chunk == chunk_of(target) && leases.pipeline == *pipeline);
         let ports = leases.and_then(|leases| leases.pair(target));
-        let own = places.iter().filter(|(deployment, _, members)| deployment.pipeline == *pipeline && members.contains(target));
+        let own = places.iter().filter(|(deployment, _, members)| {
+            deployment.pipeline == *pipeline && members.contains(target)
+        });
         for (deployment, rollout, _) in own.rev() {
             let release = assigned_release(deployment, rollout.as_ref(), target);
             let by = assigned_by(deployment, rollout.as_ref(), target);
             if release.is_some() || by.is_some() {
-                let beside = release.as_ref().and_then(|release| deployment.beside(release)).map(|beside| beside.release);
-                return Desired { release, environment: Some(deployment.environment.clone()), by, ports, beside };
+                let beside = release
+                    .as_ref()
+                    .and_then(|release| deployment.beside(release))
+                    .map(|beside| beside.release);
+                return Desired {
+                    release,
+                    environment: Some(deployment.environment.clone()),
+                    by,
+                    ports,
+                    beside,
+                };
             }
         }
         Desired { ports, ..Desired::default() }
     };
-    let of_target = |target| tables.records().map(|Pipeline { name, .. }| (name.clone(), desired(target, name))).collect();
+    let of_target = |target| {
+        tables
+            .records()
+            .map(|Pipeline { name, .. }| (name.clone(), desired(target, name)))
+            .collect()
+    };
     tables.records().map(|Target { index, .. }| (*index, of_target(*index))).collect()
 }

@@ -1,4 +1,5 @@
-//! Reads and writes state for the simulation: the only file of it that knows the records of rollouts, memberships and presence.
+//! Reads and writes state for the simulation: the only file of it that knows the records of
+//! rollouts, memberships and presence.
 
 use std::collections::BTreeSet;
 
@@ -53,13 +54,21 @@ pub fn deployments(tables: &MemoryTables) -> Vec<Deployment> {
     tables.scan(&Scan::all(), ALL).unwrap()
 }
 
-pub fn deployment(tables: &MemoryTables, environment: &EnvironmentName, pipeline: &PipelineName) -> Option<Deployment> {
+pub fn deployment(
+    tables: &MemoryTables,
+    environment: &EnvironmentName,
+    pipeline: &PipelineName,
+) -> Option<Deployment> {
     tables.get(&deployment_key(environment, pipeline)).unwrap()
 }
 
 /// The deployments with their rollouts at work.
-pub fn deployments_at_work(tables: &MemoryTables) -> impl Iterator<Item = (&Deployment, Option<Rollout>)> {
-    tables.records().map(|deployment: &Deployment| (deployment, deployment.rollout.map(|id| rollout(tables, id))))
+pub fn deployments_at_work(
+    tables: &MemoryTables,
+) -> impl Iterator<Item = (&Deployment, Option<Rollout>)> {
+    tables.records().map(|deployment: &Deployment| {
+        (deployment, deployment.rollout.map(|id| rollout(tables, id)))
+    })
 }
 
 pub fn deployments_in_use(tables: &MemoryTables) -> impl Iterator<Item = &Deployment> {
@@ -95,11 +104,19 @@ pub fn connected_to(tables: &MemoryTables, server: u64) -> RoaringBitmap {
 /// The action by which `server` reports that exactly `connected` are connected to it.
 pub fn presence(tables: &MemoryTables, server: u64, connected: RoaringBitmap) -> FleetAction {
     let before = connected_to(tables, server);
-    FleetAction::RecordPresence { server, connected: &connected - &before, disconnected: before - connected }
+    FleetAction::RecordPresence {
+        server,
+        connected: &connected - &before,
+        disconnected: before - connected,
+    }
 }
 
-/// The server that `action` is about, and the targets that are connected to it afterwards. `before` returns those from before.
-pub fn presence_after(action: &FleetAction, before: impl Fn(u64) -> RoaringBitmap) -> Option<(u64, RoaringBitmap)> {
+/// The server that `action` is about, and the targets that are connected to it afterwards. `before`
+/// returns those from before.
+pub fn presence_after(
+    action: &FleetAction,
+    before: impl Fn(u64) -> RoaringBitmap,
+) -> Option<(u64, RoaringBitmap)> {
     match action {
         FleetAction::RecordPresence { server, connected, disconnected } => {
             Some((*server, (before(*server) - disconnected) | connected))
@@ -115,7 +132,9 @@ pub fn start(environment: EnvironmentName, release: ReleaseId, purpose: Purpose)
 /// Adds the action that begins a rollout which waits for its plan only.
 pub fn with_plan(tables: &MemoryTables, rollout: &Rollout, mut next: Next) -> Next {
     if next.waits_for == Some(WaitReason::Blocked(BlockReason::Planning)) {
-        next.action = Some(start_or_reject(tables, rollout, Digest::of(&rollout.id.0.to_le_bytes())).unwrap());
+        next.action = Some(
+            start_or_reject(tables, rollout, Digest::of(&rollout.id.0.to_le_bytes())).unwrap(),
+        );
     }
     next
 }
@@ -146,7 +165,12 @@ pub fn rollout_of(action: &Action) -> Option<RolloutId> {
 }
 
 fn subjects(applied: &Applied) -> impl Iterator<Item = &Subject> {
-    applied.events.iter().map(|event| &event.subject).chain(&applied.outcome.created).chain([&applied.outcome.subject])
+    applied
+        .events
+        .iter()
+        .map(|event| &event.subject)
+        .chain(&applied.outcome.created)
+        .chain([&applied.outcome.subject])
 }
 
 /// The rollouts that a command changed.

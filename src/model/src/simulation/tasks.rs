@@ -1,5 +1,6 @@
-//! Invariant 13: migrations under faults. Agents, their processes and the leader die at every step, answers get lost, and commands arrive
-//! late. The simulation counts the processes that really start, and compares that with what people and the pipeline file allowed.
+//! Invariant 13: migrations under faults. Agents, their processes and the leader die at every step,
+//! answers get lost, and commands arrive late. The simulation counts the processes that really
+//! start, and compares that with what people and the pipeline file allowed.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,10 @@ use crate::{
     release::{Release, release_key},
     rollout::Purpose,
     tables::key,
-    task::{Decision, TaskAction, TaskExit, TaskRun, TaskState, decide::due_step, messages::AssignedTask},
+    task::{
+        Decision, TaskAction, TaskExit, TaskRun, TaskState, decide::due_step,
+        messages::AssignedTask,
+    },
 };
 
 const TARGETS: u32 = 3;
@@ -22,7 +26,8 @@ type Attempt = (TaskId, u32);
 
 #[derive(Default)]
 struct Agent {
-    /// In memory: the attempts that it saw queued, each with its claim and whether it has the answer to its start.
+    /// In memory: the attempts that it saw queued, each with its claim and whether it has the
+    /// answer to its start.
     starting: BTreeMap<Attempt, (u64, bool)>,
     /// On disk: the shims, each with its end once it has one.
     shims: BTreeMap<Attempt, Option<TaskExit>>,
@@ -37,7 +42,8 @@ struct History {
     /// Commands that a deposed leader or a slow network still delivers.
     late: Vec<(u32, TaskAction)>,
     releases: Vec<ReleaseId>,
-    /// For each build: the processes that started, and how many more a person or a known failure has allowed.
+    /// For each build: the processes that started, and how many more a person or a known failure
+    /// has allowed.
     starts: BTreeMap<BuildId, (u32, u32)>,
     seen: BTreeMap<&'static str, u32>,
 }
@@ -45,10 +51,22 @@ struct History {
 impl History {
     fn run(seed: u64) -> Result<BTreeMap<&'static str, u32>, String> {
         let text = "service.app.command = ['app']\ndeploy.production.before = 'migrate'\n[task.migrate]\ncommand = ['m']\n";
-        let (world, file) = World::with_fleet(TARGETS, &format!("{text}idempotent = {}", seed.is_multiple_of(4)));
-        let (agents, connected) = ((0..TARGETS).map(|_| Agent::default()).collect(), (0..TARGETS).collect());
+        let (world, file) =
+            World::with_fleet(TARGETS, &format!("{text}idempotent = {}", seed.is_multiple_of(4)));
+        let (agents, connected) =
+            ((0..TARGETS).map(|_| Agent::default()).collect(), (0..TARGETS).collect());
         let (late, releases, starts, seen) = Default::default();
-        let mut history = Self { world, file, random: Random(seed), agents, connected, late, releases, starts, seen };
+        let mut history = Self {
+            world,
+            file,
+            random: Random(seed),
+            agents,
+            connected,
+            late,
+            releases,
+            starts,
+            seen,
+        };
         for _ in 0..300 {
             history.step()?;
             history.check()?;
@@ -57,14 +75,26 @@ impl History {
     }
 
     fn step(&mut self) -> Result<(), String> {
-        let (target, is_running) = (self.random.below(TARGETS as usize) as u32, |exit: &&mut Option<TaskExit>| exit.is_none());
+        let (target, is_running) =
+            (self.random.below(TARGETS as usize) as u32, |exit: &&mut Option<TaskExit>| {
+                exit.is_none()
+            });
         let agent = &mut self.agents[target as usize];
         match self.random.below(100) {
             0..=44 if self.connected.contains(&target) => return self.work(target),
             45..=54 => {
-                let exits =
-                    [TaskExit::Status(0), TaskExit::Status(0), TaskExit::Status(1), TaskExit::Signal(9), TaskExit::Vanished];
-                agent.shims.values_mut().filter(is_running).for_each(|exit| *exit = self.random.pick(&exits).cloned());
+                let exits = [
+                    TaskExit::Status(0),
+                    TaskExit::Status(0),
+                    TaskExit::Status(1),
+                    TaskExit::Signal(9),
+                    TaskExit::Vanished,
+                ];
+                agent
+                    .shims
+                    .values_mut()
+                    .filter(is_running)
+                    .for_each(|exit| *exit = self.random.pick(&exits).cloned());
             }
             55..=61 => agent.starting.clear(),
             // The machine comes back with an empty disk.
@@ -75,7 +105,11 @@ impl History {
                 self.world.connect(1, &self.connected.iter().copied().collect());
                 self.world.try_apply(FleetAction::DeclareLost { targets: [target].into() }).ok();
             }
-            67..=70 => self.late.pop().into_iter().for_each(|(target, action)| _ = self.send(target, action)),
+            67..=70 => self
+                .late
+                .pop()
+                .into_iter()
+                .for_each(|(target, action)| _ = self.send(target, action)),
             71..=88 => self.lead(),
             89..=99 => self.people(),
             _ => {}
@@ -92,8 +126,12 @@ impl History {
         let is_own = |run: &TaskRun| AssignedTask::of(run).is_some_and(|(of, _)| of == target);
         let Some(run) = self.world.runs().into_iter().find(is_own) else { return Ok(()) };
         let (id, attempt, agent) = (run.id, run.attempt, &mut self.agents[target as usize]);
-        let end = |exit| TaskAction::End { id, attempt, exit, last_output: String::new(), output: None };
-        match (agent.shims.get(&(id, attempt)).cloned(), agent.starting.get(&(id, attempt)).copied()) {
+        let end =
+            |exit| TaskAction::End { id, attempt, exit, last_output: String::new(), output: None };
+        match (
+            agent.shims.get(&(id, attempt)).cloned(),
+            agent.starting.get(&(id, attempt)).copied(),
+        ) {
             (Some(None), _) => {}
             (Some(Some(exit)), _) => drop(self.send(target, end(exit))),
             (None, Some((_, true))) => return self.launch(target, &run),
@@ -123,8 +161,12 @@ impl History {
         let (started, allowed) = self.starts.entry(build).or_default();
         *started += 1;
         match () {
-            () if run.state == TaskState::Queued => Err(format!("13: {} runs without being committed as started", run.id)),
-            () if *started > *allowed + 1 && !run.settings.idempotent => Err(format!("13: the migration of {build} ran twice")),
+            () if run.state == TaskState::Queued => {
+                Err(format!("13: {} runs without being committed as started", run.id))
+            }
+            () if *started > *allowed + 1 && !run.settings.idempotent => {
+                Err(format!("13: the migration of {build} ran twice"))
+            }
             () => Ok(()),
         }
     }
@@ -134,7 +176,11 @@ impl History {
     }
 
     fn open_rollout(&self) -> Option<RolloutId> {
-        self.world.rollouts().into_iter().find(|rollout| !rollout.state.is_end()).map(|rollout| rollout.id)
+        self.world
+            .rollouts()
+            .into_iter()
+            .find(|rollout| !rollout.state.is_end())
+            .map(|rollout| rollout.id)
     }
 
     /// A leader keeps nothing in memory about tasks, so each of its steps may be that of a new one.
@@ -151,10 +197,21 @@ impl History {
     }
 
     fn people(&mut self) {
-        let unknown = self.world.runs().into_iter().find(|run| run.is_open() && run.state == TaskState::Unknown);
+        let unknown = self
+            .world
+            .runs()
+            .into_iter()
+            .find(|run| run.is_open() && run.state == TaskState::Unknown);
         if let Some(run) = unknown.filter(|_| self.random.chance(60)) {
-            let decision = *self.random.pick(&[Decision::Succeeded, Decision::Failed, Decision::Retry]).unwrap();
-            let resolved = self.world.try_apply(TaskAction::Resolve { id: run.id, decision, why: "checked".into() });
+            let decision = *self
+                .random
+                .pick(&[Decision::Succeeded, Decision::Failed, Decision::Retry])
+                .unwrap();
+            let resolved = self.world.try_apply(TaskAction::Resolve {
+                id: run.id,
+                decision,
+                why: "checked".into(),
+            });
             self.starts.entry(self.build_of(&run.release)).or_default().1 +=
                 u32::from(resolved.is_ok() && decision == Decision::Retry);
         } else if let Some(rollout) = self.open_rollout() {
@@ -179,12 +236,23 @@ impl History {
     }
 
     fn check(&self) -> Result<(), String> {
-        let Some(rollout) = self.open_rollout().map(|id| self.world.rollout(id)) else { return Ok(()) };
-        let is_pending = |(_, id): &(_, TaskId)| self.world.get::<TaskRun>(key(id.0)).state != TaskState::Succeeded;
+        let Some(rollout) = self.open_rollout().map(|id| self.world.rollout(id)) else {
+            return Ok(());
+        };
+        let is_pending = |(_, id): &(_, TaskId)| {
+            self.world.get::<TaskRun>(key(id.0)).state != TaskState::Succeeded
+        };
         if rollout.counts.changed > 0 && rollout.tasks.iter().any(is_pending) {
-            return Err(format!("13: {} changed a target before its migration succeeded", rollout.id));
+            return Err(format!(
+                "13: {} changed a target before its migration succeeded",
+                rollout.id
+            ));
         }
-        let open = self.world.runs().into_iter().filter(|run| run.is_open() && run.state != TaskState::Queued);
+        let open = self
+            .world
+            .runs()
+            .into_iter()
+            .filter(|run| run.is_open() && run.state != TaskState::Queued);
         if open.count() > 1 { Err("13: two migrations may be running".to_owned()) } else { Ok(()) }
     }
 }
@@ -205,6 +273,10 @@ fn migration_never_runs_twice_unless_a_person_or_its_file_allows_it() {
 fn each_removed_check_of_tasks_is_noticed() {
     for check in [Check::TaskStartsOnce, Check::TaskIdempotent] {
         let _removed = Removal::of(Some(check));
-        assert!((0..1000).any(|seed| History::run(seed).is_err_and(|broken| broken.ends_with("ran twice"))), "{check:?}");
+        assert!(
+            (0..1000)
+                .any(|seed| History::run(seed).is_err_and(|broken| broken.ends_with("ran twice"))),
+            "{check:?}"
+        );
     }
 }

@@ -4,10 +4,12 @@ use std::{any::Any, collections::BTreeMap, sync::Arc};
 
 use super::{Key, ReadTables, Record, Scan, Table, Tables, TablesError};
 
-/// The records of one table in memory. Keys are shared like records, so that a copy allocates little.
+/// The records of one table in memory. Keys are shared like records, so that a copy allocates
+/// little.
 type MemoryTable = BTreeMap<Arc<Key>, Arc<dyn Any + Send + Sync>>;
 
-/// State in ordered maps, for tests and simulations. Cloning it is cheap: a table is shared until it is written.
+/// State in ordered maps, for tests and simulations. Cloning it is cheap: a table is shared until
+/// it is written.
 #[derive(Clone, Default)]
 pub struct MemoryTables {
     /// By the position in [`Table::ALL`]. Empty until the first write.
@@ -69,13 +71,15 @@ impl ReadTables for MemoryTables {
             Some(after) if !scan.backwards => after.max(&scan.prefix),
             _ => &scan.prefix,
         };
-        let selected = self.table(R::TABLE).range::<Key, _>(first..).take_while(|(key, _)| within(key));
+        let selected =
+            self.table(R::TABLE).range::<Key, _>(first..).take_while(|(key, _)| within(key));
         let beyond = |key: &Key| match &scan.after {
             None => true,
             Some(after) if scan.backwards => key < after,
             Some(after) => key > after,
         };
-        let selected = selected.filter(|(key, _)| beyond(key)).map(|(_, value)| Self::record(value));
+        let selected =
+            selected.filter(|(key, _)| beyond(key)).map(|(_, value)| Self::record(value));
         if scan.backwards {
             let mut all = selected.collect::<Result<Vec<_>, _>>()?;
             all.reverse();

@@ -28,11 +28,19 @@ impl<T: ReadTables> ReadTables for Overlay<'_, T> {
     }
 
     fn read_first<R: Record>(&self, scan: &Scan, limit: usize) -> Result<Vec<R>, TablesError> {
-        let Some(writes) = self.writes.get(&R::TABLE) else { return self.below.read_first(scan, limit) };
-        let is_beyond =
-            |key: &&Key| scan.after.as_ref().is_none_or(|after| if scan.backwards { *key < after } else { *key > after });
+        let Some(writes) = self.writes.get(&R::TABLE) else {
+            return self.below.read_first(scan, limit);
+        };
+        let is_beyond = |key: &&Key| {
+            scan.after
+                .as_ref()
+                .is_none_or(|after| if scan.backwards { *key < after } else { *key > after })
+        };
         let from_prefix = writes.range(&scan.prefix..).map(|(key, _)| key);
-        let written: Vec<&Key> = from_prefix.take_while(|key| key.0.starts_with(&scan.prefix.0)).filter(is_beyond).collect();
+        let written: Vec<&Key> = from_prefix
+            .take_while(|key| key.0.starts_with(&scan.prefix.0))
+            .filter(is_beyond)
+            .collect();
         // Each write hides at most one record.
         let mut records: Vec<R> = self.below.read_first(scan, limit + written.len())?;
         records.retain(|record| !writes.contains_key(&record.key()));
@@ -50,7 +58,10 @@ impl<T: ReadTables> ReadTables for Overlay<'_, T> {
 
 impl<T: ReadTables> Tables for Overlay<'_, T> {
     fn put<R: Record>(&mut self, record: &R) -> Result<(), TablesError> {
-        self.writes.entry(R::TABLE).or_default().insert(record.key(), Some(Box::new(record.clone())));
+        self.writes
+            .entry(R::TABLE)
+            .or_default()
+            .insert(record.key(), Some(Box::new(record.clone())));
         Ok(())
     }
 
@@ -79,8 +90,18 @@ mod tests {
         tables.delete::<OpenBuild>(&key(1_u64)).unwrap();
         [4, 5].into_iter().for_each(|number| tables.put(&open(number)).unwrap());
         assert_eq!(tables.scan::<OpenBuild>(&Scan::all(), 3).unwrap(), [2, 4, 5].map(open));
-        assert_eq!(tables.scan::<OpenBuild>(&Scan::all().backwards().after(key(5_u64)), 9).unwrap(), [4, 2].map(open));
-        assert_eq!(tables.scan::<OpenBuild>(&Scan::all().after(key(4_u64)), 9).unwrap(), [5, 6].map(open));
-        assert_eq!(tables.scan::<OpenBuild>(&Scan::all().after(key(5_u64)), 9).unwrap(), [open(6)], "beyond all writes");
+        assert_eq!(
+            tables.scan::<OpenBuild>(&Scan::all().backwards().after(key(5_u64)), 9).unwrap(),
+            [4, 2].map(open)
+        );
+        assert_eq!(
+            tables.scan::<OpenBuild>(&Scan::all().after(key(4_u64)), 9).unwrap(),
+            [5, 6].map(open)
+        );
+        assert_eq!(
+            tables.scan::<OpenBuild>(&Scan::all().after(key(5_u64)), 9).unwrap(),
+            [open(6)],
+            "beyond all writes"
+        );
     }
 }

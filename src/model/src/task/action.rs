@@ -27,7 +27,8 @@ pub enum Decision {
 /// Actions on the runs of tasks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum TaskAction {
-    /// Queues a run with the stable release: `task.queued`. Proposed by people. In a protected environment only operators may.
+    /// Queues a run with the stable release: `task.queued`. Proposed by people. In a protected
+    /// environment only operators may.
     Request {
         environment: EnvironmentName,
         pipeline: PipelineName,
@@ -39,8 +40,9 @@ pub enum TaskAction {
         target: Option<TargetName>,
         input: Option<Input>,
     },
-    /// Queues the run of a schedule for the time `due`, or records why the schedule has no next time. Proposed by the leader. Changes
-    /// nothing unless the schedule is served until `after` and its last run has ended.
+    /// Queues the run of a schedule for the time `due`, or records why the schedule has no next
+    /// time. Proposed by the leader. Changes nothing unless the schedule is served until `after`
+    /// and its last run has ended.
     RunScheduled {
         environment: EnvironmentName,
         pipeline: PipelineName,
@@ -50,11 +52,18 @@ pub enum TaskAction {
     },
     /// Takes the step that [`super::decide::due_step`] names, if any. Proposed by the leader.
     Advance { id: TaskId },
-    /// Commits an attempt as started: `task.started`. Proposed for its agent, which starts the command only after the answer. Rejected
-    /// where the attempt was started with another `claim`.
+    /// Commits an attempt as started: `task.started`. Proposed for its agent, which starts the
+    /// command only after the answer. Rejected where the attempt was started with another `claim`.
     Start { id: TaskId, attempt: u32, claim: u64 },
-    /// Records the end of an attempt: `task.succeeded`, `task.failed`, `task.canceled` or `task.unknown`. Proposed for its agent.
-    End { id: TaskId, attempt: u32, exit: TaskExit, last_output: String, output: Option<StoredOutput> },
+    /// Records the end of an attempt: `task.succeeded`, `task.failed`, `task.canceled` or
+    /// `task.unknown`. Proposed for its agent.
+    End {
+        id: TaskId,
+        attempt: u32,
+        exit: TaskExit,
+        last_output: String,
+        output: Option<StoredOutput>,
+    },
     /// Cancels a queued run, or asks the target to stop a running one. Proposed by people.
     Cancel { id: TaskId, why: Option<String> },
     /// Decides about a run whose end is unknown: `task.resolved`. Proposed by people.

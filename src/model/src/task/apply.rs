@@ -39,10 +39,26 @@ const MANUAL_TIMEOUT: Millis = Millis::from_secs(3600);
 const CAUGHT_UP_WITHIN: Millis = Millis::from_secs(300);
 const DAY: Millis = Millis::from_secs(86_400);
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TaskAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &TaskAction,
+) -> Result<Subject, RuleError> {
     let id = match action {
-        TaskAction::Request { environment, pipeline, task, command, service, timeout, target, input } => {
-            check_operator(&context.environment(environment)?, &context.principal, "run a command")?;
+        TaskAction::Request {
+            environment,
+            pipeline,
+            task,
+            command,
+            service,
+            timeout,
+            target,
+            input,
+        } => {
+            check_operator(
+                &context.environment(environment)?,
+                &context.principal,
+                "run a command",
+            )?;
             let release = stable_release(context, environment, pipeline)?;
             let (name, mut settings) = requested_task(&release, task.as_ref(), command)?;
             settings.service = service.clone().or(settings.service);
@@ -52,12 +68,16 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TaskAction
             if let Some(target) = &target
                 && !is_member(context.tables, environment, target.index)?
             {
-                return Err(invalid("target", format!("{} is not a target of {environment}", target.info.name)));
+                return Err(invalid(
+                    "target",
+                    format!("{} is not a target of {environment}", target.info.name),
+                ));
             }
             if TaskHistory::load(context.tables, pipeline, environment)?.open.len() >= OPEN_MAX {
                 return Err(TaskRejection::TooManyOpen(OPEN_MAX as u32).into());
             }
-            let trigger = Trigger::Manual { input: *input, target: target.map(|target| target.index) };
+            let trigger =
+                Trigger::Manual { input: *input, target: target.map(|target| target.index) };
             create(context, environment, &release, (name, settings), trigger)?
         }
         TaskAction::RunScheduled { environment, pipeline, task, after, due } => {
@@ -72,8 +92,12 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TaskAction
             let mut run = of_agent(context, *id, *attempt)?;
             let exit = match exit {
                 TaskExit::NotStarted(why) => TaskExit::NotStarted(cut(why, TEXT_BYTES_MAX)),
-                TaskExit::TargetLost | TaskExit::Decided { .. } => return Err(invalid("exit", "an agent cannot report this")),
-                _ if run.state == TaskState::Queued => return Err(TaskRejection::NotOpen(*id, *attempt).into()),
+                TaskExit::TargetLost | TaskExit::Decided { .. } => {
+                    return Err(invalid("exit", "an agent cannot report this"));
+                }
+                _ if run.state == TaskState::Queued => {
+                    return Err(TaskRejection::NotOpen(*id, *attempt).into());
+                }
                 // Somebody on the target signaled the shim, or the machine was shut down.
                 TaskExit::Stopped if !run.is_stopping => TaskExit::Signal(15),
                 exit => exit.clone(),
@@ -83,7 +107,11 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TaskAction
         }
         TaskAction::Cancel { id, why } => {
             let run = load(context, *id)?;
-            check_operator(&context.environment(&run.environment)?, &context.principal, "cancel a task")?;
+            check_operator(
+                &context.environment(&run.environment)?,
+                &context.principal,
+                "cancel a task",
+            )?;
             if !matches!(run.state, TaskState::Queued | TaskState::Running) {
                 return Err(TaskRejection::NotCancelable(*id, run.state).into());
             }
@@ -100,10 +128,15 @@ fn load<T: Tables>(context: &Context<'_, T>, id: TaskId) -> Result<TaskRun, Rule
 }
 
 /// Reads a run whose open `attempt` belongs to the agent that proposes the command.
-fn of_agent<T: Tables>(context: &Context<'_, T>, id: TaskId, attempt: u32) -> Result<TaskRun, RuleError> {
+fn of_agent<T: Tables>(
+    context: &Context<'_, T>,
+    id: TaskId,
+    attempt: u32,
+) -> Result<TaskRun, RuleError> {
     let run = load(context, id)?;
     let assigned = AssignedTask::of(&run).filter(|(_, assigned)| assigned.attempt == attempt);
-    let target: Option<Target> = assigned.map(|(index, _)| context.tables.get(&key(index))).transpose()?.flatten();
+    let target: Option<Target> =
+        assigned.map(|(index, _)| context.tables.get(&key(index))).transpose()?.flatten();
     let is_own = target.is_some_and(|target| target.info.name.as_str() == context.principal.name);
     if is_own { Ok(run) } else { Err(TaskRejection::NotOpen(id, attempt).into()) }
 }
@@ -113,19 +146,29 @@ fn stable_release<T: Tables>(
     environment: &EnvironmentName,
     pipeline: &PipelineName,
 ) -> Result<Release, RuleError> {
-    let not_deployed = || Rejection::NotDeployed { environment: environment.clone(), pipeline: pipeline.clone() };
+    let not_deployed =
+        || Rejection::NotDeployed { environment: environment.clone(), pipeline: pipeline.clone() };
     context.release(&context.deployment(environment, pipeline)?.stable.ok_or_else(not_deployed)?)
 }
 
-fn requested_task(release: &Release, task: Option<&String>, command: &[String]) -> Result<(String, Task), RuleError> {
+fn requested_task(
+    release: &Release,
+    task: Option<&String>,
+    command: &[String],
+) -> Result<(String, Task), RuleError> {
     match (task, command.first()) {
         (Some(name), None) => match release.file.task.get(name) {
             Some(task) => Ok((name.clone(), task.clone())),
             None => Err(undefined(release, "task", name, release.file.task.keys())),
         },
         (None, Some(program)) if !program.is_empty() => {
-            if command.iter().map(|word| word.len() + 1).sum::<usize>() > COMMAND_BYTES_MAX || command.concat().contains('\0') {
-                return Err(invalid("command", format!("it can have up to {COMMAND_BYTES_MAX} bytes, and no zero byte")));
+            if command.iter().map(|word| word.len() + 1).sum::<usize>() > COMMAND_BYTES_MAX
+                || command.concat().contains('\0')
+            {
+                return Err(invalid(
+                    "command",
+                    format!("it can have up to {COMMAND_BYTES_MAX} bytes, and no zero byte"),
+                ));
             }
             Ok(("run".to_owned(), Task { timeout: MANUAL_TIMEOUT, ..Task::literal(command) }))
         }
@@ -134,7 +177,9 @@ fn requested_task(release: &Release, task: Option<&String>, command: &[String]) 
 }
 
 fn check_settings(release: &Release, settings: &Task) -> Result<(), RuleError> {
-    if let Some(name) = settings.service.as_ref().filter(|name| !release.file.service.contains_key(*name)) {
+    if let Some(name) =
+        settings.service.as_ref().filter(|name| !release.file.service.contains_key(*name))
+    {
         return Err(undefined(release, "service", name.as_str(), release.file.service.keys()));
     }
     if !(Millis::from_secs(1)..=DAY).contains(&settings.timeout) {
@@ -143,9 +188,20 @@ fn check_settings(release: &Release, settings: &Task) -> Result<(), RuleError> {
     Ok(())
 }
 
-fn undefined(release: &Release, kind: &str, name: &str, known: impl Iterator<Item = impl ToString>) -> RuleError {
+fn undefined(
+    release: &Release,
+    kind: &str,
+    name: &str,
+    known: impl Iterator<Item = impl ToString>,
+) -> RuleError {
     let known = known.map(|name| name.to_string()).collect();
-    TaskRejection::Undefined { release: release.id.clone(), kind: kind.to_owned(), name: cut(name, 100), known }.into()
+    TaskRejection::Undefined {
+        release: release.id.clone(),
+        kind: kind.to_owned(),
+        name: cut(name, 100),
+        known,
+    }
+    .into()
 }
 
 fn run_scheduled<T: Tables>(
@@ -157,7 +213,11 @@ fn run_scheduled<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let mut history = TaskHistory::load(context.tables, pipeline, environment)?;
     let is_busy = history.open_runs(context.tables)?.iter().any(|run| run.name == *name);
-    let Some(schedule) = history.schedules.get_mut(name).filter(|schedule| schedule.served_until == after && !is_busy) else {
+    let Some(schedule) = history
+        .schedules
+        .get_mut(name)
+        .filter(|schedule| schedule.served_until == after && !is_busy)
+    else {
         return Ok(Subject::Environment(environment.clone()));
     };
     schedule.served_until = match due {
@@ -170,7 +230,13 @@ fn run_scheduled<T: Tables>(
     context.tables.put(&history)?;
     let release = stable_release(context, environment, pipeline)?;
     let task = requested_task(&release, Some(name), &[])?;
-    let id = create(context, environment, &release, task, Trigger::Schedule(due.clone().unwrap_or(context.at)))?;
+    let id = create(
+        context,
+        environment,
+        &release,
+        task,
+        Trigger::Schedule(due.clone().unwrap_or(context.at)),
+    )?;
     if let Err(why) = due {
         let run = load(context, id)?;
         end_attempt(context, run, TaskExit::NotStarted(cut(why, TEXT_BYTES_MAX)))?;
@@ -217,17 +283,24 @@ pub(super) fn create<T: Tables>(
     context.tables.put(&OpenTask { id: run.id })?;
     context.tables.put(&run)?;
     context.created.push(Subject::Task(run.id));
-    event(context, &run, EventKind::TaskQueued).data(DataKey::Command, run.settings.command.join(" "));
+    event(context, &run, EventKind::TaskQueued)
+        .data(DataKey::Command, run.settings.command.join(" "));
     advance(context, run)
 }
 
 /// Deletes the oldest ended run beyond the bounds, unless its rollout still needs it.
-fn forget_oldest<T: Tables>(context: &mut Context<'_, T>, history: &mut TaskHistory, name: &str) -> Result<(), RuleError> {
+fn forget_oldest<T: Tables>(
+    context: &mut Context<'_, T>,
+    history: &mut TaskHistory,
+    name: &str,
+) -> Result<(), RuleError> {
     let has_many = history.runs.iter().filter(|(_, of)| of == name).count() > KEPT_OF_ONE_MAX;
     if !has_many && history.runs.len() <= KEPT_MAX {
         return Ok(());
     }
-    for (place, (id, _)) in history.runs.iter().enumerate().skip(1).rev().filter(|(_, (_, of))| !has_many || of == name) {
+    for (place, (id, _)) in
+        history.runs.iter().enumerate().skip(1).rev().filter(|(_, (_, of))| !has_many || of == name)
+    {
         let run = load(context, *id)?;
         if !run.is_open() && step_of(context, &run)?.is_none() {
             history.runs.remove(place);
@@ -238,15 +311,20 @@ fn forget_oldest<T: Tables>(context: &mut Context<'_, T>, history: &mut TaskHist
 }
 
 /// The open rollout whose present step `run` belongs to.
-fn step_of<T: Tables>(context: &Context<'_, T>, run: &TaskRun) -> Result<Option<RolloutHead>, RuleError> {
-    let head: Option<RolloutHead> = run.rollout().map(|id| context.tables.get(&key(id.0))).transpose()?.flatten();
+fn step_of<T: Tables>(
+    context: &Context<'_, T>,
+    run: &TaskRun,
+) -> Result<Option<RolloutHead>, RuleError> {
+    let head: Option<RolloutHead> =
+        run.rollout().map(|id| context.tables.get(&key(id.0))).transpose()?.flatten();
     Ok(head.filter(|head| head.tasks.iter().any(|(_, id)| *id == run.id)))
 }
 
 fn advance<T: Tables>(context: &mut Context<'_, T>, mut run: TaskRun) -> Result<TaskId, RuleError> {
     match due_step(context.tables, &run, context.at)? {
         Some(Step::Assign(index)) => {
-            run.target = context.tables.get::<Target>(&key(index))?.map(|target| (index, target.info.name));
+            run.target =
+                context.tables.get::<Target>(&key(index))?.map(|target| (index, target.info.name));
             (run.attempt, run.queued_at) = (run.attempt + 1, context.at);
             save(context, run)
         }
@@ -255,7 +333,12 @@ fn advance<T: Tables>(context: &mut Context<'_, T>, mut run: TaskRun) -> Result<
     }
 }
 
-fn start<T: Tables>(context: &mut Context<'_, T>, id: TaskId, attempt: u32, claim: u64) -> Result<TaskId, RuleError> {
+fn start<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: TaskId,
+    attempt: u32,
+    claim: u64,
+) -> Result<TaskId, RuleError> {
     let mut run = of_agent(context, id, attempt)?;
     // The first answer was lost.
     if run.state == TaskState::Running && run.claim == Some(claim) && !run.is_stopping {
@@ -271,7 +354,10 @@ fn start<T: Tables>(context: &mut Context<'_, T>, id: TaskId, attempt: u32, clai
 }
 
 /// Cancels a queued run at once, and asks the target to stop one that may be running.
-pub(super) fn cancel<T: Tables>(context: &mut Context<'_, T>, mut run: TaskRun) -> Result<TaskId, RuleError> {
+pub(super) fn cancel<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut run: TaskRun,
+) -> Result<TaskId, RuleError> {
     run.is_stopping = true;
     match run.exit.clone() {
         _ if run.state == TaskState::Queued => end_attempt(context, run, TaskExit::Stopped),
@@ -280,11 +366,18 @@ pub(super) fn cancel<T: Tables>(context: &mut Context<'_, T>, mut run: TaskRun) 
     }
 }
 
-fn end_attempt<T: Tables>(context: &mut Context<'_, T>, mut run: TaskRun, exit: TaskExit) -> Result<TaskId, RuleError> {
-    let (state, is_gone, was_unknown) = (exit.state(), exit != TaskExit::TargetLost, run.state == TaskState::Unknown);
+fn end_attempt<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut run: TaskRun,
+    exit: TaskExit,
+) -> Result<TaskId, RuleError> {
+    let (state, is_gone, was_unknown) =
+        (exit.state(), exit != TaskExit::TargetLost, run.state == TaskState::Unknown);
     let may_repeat = run.settings.idempotent || !is_enforced(Check::TaskIdempotent);
-    let is_wanted = !run.is_stopping && (run.rollout().is_none() || step_of(context, &run)?.is_some());
-    if state == TaskState::Unknown && is_gone && may_repeat && is_wanted && run.starts < STARTS_MAX {
+    let is_wanted =
+        !run.is_stopping && (run.rollout().is_none() || step_of(context, &run)?.is_some());
+    if state == TaskState::Unknown && is_gone && may_repeat && is_wanted && run.starts < STARTS_MAX
+    {
         event(context, &run, EventKind::TaskRequeued).why(exit.to_string());
         return requeue(context, run);
     }
@@ -303,12 +396,26 @@ fn end_attempt<T: Tables>(context: &mut Context<'_, T>, mut run: TaskRun, exit: 
 
 fn requeue<T: Tables>(context: &mut Context<'_, T>, run: TaskRun) -> Result<TaskId, RuleError> {
     let (state, queued_at) = (TaskState::Queued, context.at);
-    let run = TaskRun { state, queued_at, target: None, claim: None, exit: None, started_at: None, is_stopping: false, ..run };
+    let run = TaskRun {
+        state,
+        queued_at,
+        target: None,
+        claim: None,
+        exit: None,
+        started_at: None,
+        is_stopping: false,
+        ..run
+    };
     save(context, run.clone())?;
     advance(context, run)
 }
 
-fn resolve<T: Tables>(context: &mut Context<'_, T>, id: TaskId, decision: Decision, why: &str) -> Result<TaskId, RuleError> {
+fn resolve<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: TaskId,
+    decision: Decision,
+    why: &str,
+) -> Result<TaskId, RuleError> {
     let mut run = load(context, id)?;
     check_operator(&context.environment(&run.environment)?, &context.principal, "resolve a task")?;
     if run.state != TaskState::Unknown || !run.is_open() {
@@ -321,7 +428,10 @@ fn resolve<T: Tables>(context: &mut Context<'_, T>, id: TaskId, decision: Decisi
         Decision::Succeeded => TaskState::Succeeded,
         Decision::Failed => TaskState::Failed,
         Decision::Retry if run.rollout().is_some() && step_of(context, &run)?.is_none() => {
-            return Err(invalid("decision", "its rollout has ended, so say whether it succeeded or failed"));
+            return Err(invalid(
+                "decision",
+                "its rollout has ended, so say whether it succeeded or failed",
+            ));
         }
         Decision::Retry => TaskState::Queued,
     };
@@ -329,20 +439,33 @@ fn resolve<T: Tables>(context: &mut Context<'_, T>, id: TaskId, decision: Decisi
     if state == TaskState::Queued {
         return requeue(context, run);
     }
-    run.exit = Some(TaskExit::Decided { by: context.principal.clone(), why: cut(why, TEXT_BYTES_MAX) });
+    run.exit =
+        Some(TaskExit::Decided { by: context.principal.clone(), why: cut(why, TEXT_BYTES_MAX) });
     close(context, run, state)
 }
 
 /// Ends a run in `state`, and remembers a migration that has succeeded.
-fn close<T: Tables>(context: &mut Context<'_, T>, mut run: TaskRun, state: TaskState) -> Result<TaskId, RuleError> {
+fn close<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut run: TaskRun,
+    state: TaskState,
+) -> Result<TaskId, RuleError> {
     (run.state, run.ended_at) = (state, Some(context.at));
     let mut history = TaskHistory::load(context.tables, &run.release.pipeline, &run.environment)?;
     history.open.retain(|id| *id != run.id);
     if run.is_migration() && state == TaskState::Succeeded {
-        let (build, command) = (context.release(&run.release)?.build, command_digest(&run.settings));
-        history
-            .migrations
-            .insert(0, Migration { run: run.id, name: run.name.clone(), release: run.release.clone(), build, command });
+        let (build, command) =
+            (context.release(&run.release)?.build, command_digest(&run.settings));
+        history.migrations.insert(
+            0,
+            Migration {
+                run: run.id,
+                name: run.name.clone(),
+                release: run.release.clone(),
+                build,
+                command,
+            },
+        );
         history.migrations.truncate(MIGRATIONS_KEPT_MAX);
     }
     context.tables.put(&history)?;
@@ -363,9 +486,15 @@ fn save<T: Tables>(context: &mut Context<'_, T>, run: TaskRun) -> Result<TaskId,
     Ok(run.id)
 }
 
-fn event<'c, T: Tables>(context: &'c mut Context<'_, T>, run: &TaskRun, kind: EventKind) -> &'c mut Draft {
+fn event<'c, T: Tables>(
+    context: &'c mut Context<'_, T>,
+    run: &TaskRun,
+    kind: EventKind,
+) -> &'c mut Draft {
     let event = context.event(Subject::Task(run.id), kind).data(DataKey::Task, &run.name);
-    event.data(DataKey::Pipeline, &run.release.pipeline).data(DataKey::Environment, &run.environment);
+    event
+        .data(DataKey::Pipeline, &run.release.pipeline)
+        .data(DataKey::Environment, &run.environment);
     if let Some((_, target)) = &run.target {
         event.data(DataKey::Target, target);
     }

@@ -1,4 +1,5 @@
-//! Decides what an open run needs from the leader: a target, or the verdict that its end is unknown.
+//! Decides what an open run needs from the leader: a target, or the verdict that its end is
+//! unknown.
 
 use roaring::RoaringBitmap;
 
@@ -15,7 +16,8 @@ use crate::{
     units::{Millis, Timestamp},
 };
 
-/// A run fails if it finds no target within this time, or if its target does not start it within this time.
+/// A run fails if it finds no target within this time, or if its target does not start it within
+/// this time.
 pub const STARTED_WITHIN: Millis = Millis::from_secs(600);
 /// Time after its timeout at which the command on a lost target has surely ended.
 const ENDED_WITHIN: Millis = Millis::from_secs(60);
@@ -33,42 +35,73 @@ pub enum Step {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn due_step<T: ReadTables>(tables: &T, run: &TaskRun, now: Timestamp) -> Result<Option<Step>, TablesError> {
+pub fn due_step<T: ReadTables>(
+    tables: &T,
+    run: &TaskRun,
+    now: Timestamp,
+) -> Result<Option<Step>, TablesError> {
     let own: RoaringBitmap = run.target_index().into_iter().collect();
     Ok(match run.state {
         TaskState::Queued if earlier_migration(tables, run)?.is_none() => {
-            let target = if connected_of(tables, &own)?.is_empty() { choose_target(tables, run)? } else { None };
-            let failure = || Step::End(TaskExit::NotStarted(format!("no target was ready within {STARTED_WITHIN}")));
-            target.map(Step::Assign).or_else(|| (now.since(run.queued_at) > STARTED_WITHIN).then(failure))
+            let target = if connected_of(tables, &own)?.is_empty() {
+                choose_target(tables, run)?
+            } else {
+                None
+            };
+            let failure = || {
+                Step::End(TaskExit::NotStarted(format!(
+                    "no target was ready within {STARTED_WITHIN}"
+                )))
+            };
+            target
+                .map(Step::Assign)
+                .or_else(|| (now.since(run.queued_at) > STARTED_WITHIN).then(failure))
         }
         TaskState::Running => {
             let is_removed = tables.get::<Target>(&key(own.min().unwrap_or(u32::MAX)))?.is_none();
-            (is_removed || !lost_of(tables, &own)?.is_empty()).then_some(Step::End(TaskExit::TargetLost))
+            (is_removed || !lost_of(tables, &own)?.is_empty())
+                .then_some(Step::End(TaskExit::TargetLost))
         }
-        // The shim ends the command at its timeout, with or without an agent. A target that is back reports by itself.
-        TaskState::Unknown if run.exit == Some(TaskExit::TargetLost) && connected_of(tables, &own)?.is_empty() => {
-            let is_over = run.started_at.is_some_and(|at| now > at.plus(run.settings.timeout).plus(ENDED_WITHIN));
+        // The shim ends the command at its timeout, with or without an agent. A target that is back
+        // reports by itself.
+        TaskState::Unknown
+            if run.exit == Some(TaskExit::TargetLost) && connected_of(tables, &own)?.is_empty() =>
+        {
+            let is_over = run
+                .started_at
+                .is_some_and(|at| now > at.plus(run.settings.timeout).plus(ENDED_WITHIN));
             // Where a person must decide anyway, the target may still bring the true end.
-            let needs_person = !run.settings.idempotent && run.rollout().is_some() && (run.is_migration() || !run.is_stopping);
+            let needs_person = !run.settings.idempotent
+                && run.rollout().is_some()
+                && (run.is_migration() || !run.is_stopping);
             (is_over && !needs_person).then_some(Step::End(TaskExit::Vanished))
         }
         _ => None,
     })
 }
 
-/// The open migration of an earlier rollout for which the migration `run` waits. Two never run at once.
+/// The open migration of an earlier rollout for which the migration `run` waits. Two never run at
+/// once.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn earlier_migration<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Option<TaskId>, TablesError> {
+pub fn earlier_migration<T: ReadTables>(
+    tables: &T,
+    run: &TaskRun,
+) -> Result<Option<TaskId>, TablesError> {
     if !run.is_migration() {
         return Ok(None);
     }
-    let open = TaskHistory::load(tables, &run.release.pipeline, &run.environment)?.open_runs(tables)?;
-    Ok(open.into_iter().find(|other| other.is_migration() && other.id < run.id).map(|other| other.id))
+    let open =
+        TaskHistory::load(tables, &run.release.pipeline, &run.environment)?.open_runs(tables)?;
+    Ok(open
+        .into_iter()
+        .find(|other| other.is_migration() && other.id < run.id)
+        .map(|other| other.id))
 }
 
-/// The connected target with the lowest number that the task's service selects. A rollout prefers targets that have its release first.
+/// The connected target with the lowest number that the task's service selects. A rollout prefers
+/// targets that have its release first.
 fn choose_target<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Option<u32>, TablesError> {
     let Some(release) = tables.get::<Release>(&release_key(&run.release))? else { return Ok(None) };
     let mut eligible = connected_of(tables, &members(tables, &run.environment)?)?;
@@ -77,7 +110,9 @@ fn choose_target<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Option<u32>
         eligible &= selected(tables, &select)?;
     }
     let preferred = match run.trigger {
-        Trigger::Manual { target: Some(target), .. } => return Ok(eligible.contains(target).then_some(target)),
+        Trigger::Manual { target: Some(target), .. } => {
+            return Ok(eligible.contains(target).then_some(target));
+        }
         Trigger::Rollout { rollout, gate } => match Rollout::load(tables, rollout)? {
             Some(rollout) if gate == Gate::Before => rollout.wave_targets(&eligible),
             rollout => rollout.map(|rollout| rollout.sets.healthy).unwrap_or_default(),

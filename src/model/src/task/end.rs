@@ -66,9 +66,15 @@ impl TaskExit {
     pub fn state(&self) -> TaskState {
         match self {
             TaskExit::Status(0) => TaskState::Succeeded,
-            TaskExit::Status(_) | TaskExit::TimedOut | TaskExit::OutOfMemory | TaskExit::NotStarted(_) => TaskState::Failed,
+            TaskExit::Status(_)
+            | TaskExit::TimedOut
+            | TaskExit::OutOfMemory
+            | TaskExit::NotStarted(_) => TaskState::Failed,
             TaskExit::Stopped => TaskState::Canceled,
-            TaskExit::Signal(_) | TaskExit::Vanished | TaskExit::TargetLost | TaskExit::Decided { .. } => TaskState::Unknown,
+            TaskExit::Signal(_)
+            | TaskExit::Vanished
+            | TaskExit::TargetLost
+            | TaskExit::Decided { .. } => TaskState::Unknown,
         }
     }
 }

@@ -18,14 +18,22 @@ use crate::{
 };
 
 /// The name and the settings of the task that decides `gate`.
-fn task_of_gate(release: &Release, environment: &EnvironmentName, gate: Gate) -> Option<(String, Task)> {
+fn task_of_gate(
+    release: &Release,
+    environment: &EnvironmentName,
+    gate: Gate,
+) -> Option<(String, Task)> {
     let deploy = release.file.deploy.get(environment)?;
     let name = match gate {
         Gate::Before => deploy.before.as_ref()?,
         Gate::After => deploy.after.as_ref()?,
         Gate::Command(place) => {
             let gate = deploy.gates.get(usize::from(place))?;
-            let task = Task { service: gate.service.clone(), idempotent: true, ..Task::of(gate.command.clone()) };
+            let task = Task {
+                service: gate.service.clone(),
+                idempotent: true,
+                ..Task::of(gate.command.clone())
+            };
             return Some((format!("gate-{}", u32::from(place) + 1), task));
         }
         _ => return None,
@@ -33,31 +41,61 @@ fn task_of_gate(release: &Release, environment: &EnvironmentName, gate: Gate) ->
     Some((name.clone(), release.file.task.get(name)?.clone()))
 }
 
-/// Whether the `before` task of `release` is still to run in `environment`. It runs once for each build: a second deploy, new settings and
-/// a rotated secret do not repeat it.
-fn needs_migration<T: ReadTables>(tables: &T, release: &Release, environment: &EnvironmentName) -> Result<bool, TablesError> {
-    let Some((_, task)) = task_of_gate(release, environment, Gate::Before) else { return Ok(false) };
+/// Whether the `before` task of `release` is still to run in `environment`. It runs once for each
+/// build: a second deploy, new settings and a rotated secret do not repeat it.
+fn needs_migration<T: ReadTables>(
+    tables: &T,
+    release: &Release,
+    environment: &EnvironmentName,
+) -> Result<bool, TablesError> {
+    let Some((_, task)) = task_of_gate(release, environment, Gate::Before) else {
+        return Ok(false);
+    };
     let done = TaskHistory::load(tables, &release.id.pipeline, environment)?.migrations;
-    Ok(!done.iter().any(|done| (done.build, done.command) == (release.build, command_digest(&task))))
+    Ok(!done
+        .iter()
+        .any(|done| (done.build, done.command) == (release.build, command_digest(&task))))
 }
 
 /// Queues the tasks of the step that `rollout` begins.
-pub(crate) fn begin_step<T: Tables>(context: &mut Context<'_, T>, rollout: &mut RolloutHead) -> Result<(), RuleError> {
+pub(crate) fn begin_step<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &mut RolloutHead,
+) -> Result<(), RuleError> {
     end_step(context, rollout)?;
-    let gates: Vec<Gate> = rollout.pending.iter().copied().chain([rollout.gate]).filter(|gate| gate.is_task()).collect();
+    let gates: Vec<Gate> = rollout
+        .pending
+        .iter()
+        .copied()
+        .chain([rollout.gate])
+        .filter(|gate| gate.is_task())
+        .collect();
     for gate in gates {
         let (release, environment) = (context.release(&rollout.release)?, &rollout.environment);
         let Some(task) = task_of_gate(&release, environment, gate) else { continue };
-        // An aborted rollout of the same build may have left its migration running. This one waits for that run's end.
+        // An aborted rollout of the same build may have left its migration running. This one waits
+        // for that run's end.
         let mut same = None;
-        for run in TaskHistory::load(context.tables, &rollout.pipeline, environment)?.open_runs(context.tables)? {
-            let is_same = gate == Gate::Before && run.is_migration() && run.settings.command == task.1.command;
-            same = same.or((is_same && context.release(&run.release)?.build == release.build).then_some(run));
+        for run in TaskHistory::load(context.tables, &rollout.pipeline, environment)?
+            .open_runs(context.tables)?
+        {
+            let is_same = gate == Gate::Before
+                && run.is_migration()
+                && run.settings.command == task.1.command;
+            same = same
+                .or((is_same && context.release(&run.release)?.build == release.build)
+                    .then_some(run));
         }
         let trigger = Trigger::Rollout { rollout: rollout.id, gate };
         let id = match same {
-            Some(run) => context.tables.put(&TaskRun { trigger, ..run.clone() }).map(|()| run.id)?,
-            None if gate == Gate::Before && !needs_migration(context.tables, &release, environment)? => continue,
+            Some(run) => {
+                context.tables.put(&TaskRun { trigger, ..run.clone() }).map(|()| run.id)?
+            }
+            None if gate == Gate::Before
+                && !needs_migration(context.tables, &release, environment)? =>
+            {
+                continue;
+            }
             None => create(context, environment, &release, task, trigger)?,
         };
         rollout.tasks.push((gate, id));
@@ -65,18 +103,25 @@ pub(crate) fn begin_step<T: Tables>(context: &mut Context<'_, T>, rollout: &mut 
     Ok(())
 }
 
-/// Cancels the open tasks of the step that `rollout` leaves. A migration that has started is never interrupted.
-pub(crate) fn end_step<T: Tables>(context: &mut Context<'_, T>, rollout: &mut RolloutHead) -> Result<(), RuleError> {
+/// Cancels the open tasks of the step that `rollout` leaves. A migration that has started is never
+/// interrupted.
+pub(crate) fn end_step<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &mut RolloutHead,
+) -> Result<(), RuleError> {
     for (_, id) in std::mem::take(&mut rollout.tasks) {
         let run: Option<TaskRun> = context.tables.get(&key(id.0))?;
-        if let Some(run) = run.filter(|run| run.is_open() && (!run.is_migration() || run.state == TaskState::Queued)) {
+        if let Some(run) = run
+            .filter(|run| run.is_open() && (!run.is_migration() || run.state == TaskState::Queued))
+        {
             cancel(context, run)?;
         }
     }
     Ok(())
 }
 
-/// Takes over the schedules of `release`, which has become the stable one. A schedule that is the same as before goes on.
+/// Takes over the schedules of `release`, which has become the stable one. A schedule that is the
+/// same as before goes on.
 pub(crate) fn adopt_schedules<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
@@ -87,7 +132,8 @@ pub(crate) fn adopt_schedules<T: Tables>(
     for (name, task) in &release.file.task {
         let Some(cron) = task.cron.clone() else { continue };
         let time_zone = task.time_zone.clone().unwrap_or_else(|| "UTC".to_owned());
-        let same = before.get(name).filter(|kept| (&kept.cron, &kept.time_zone) == (&cron, &time_zone));
+        let same =
+            before.get(name).filter(|kept| (&kept.cron, &kept.time_zone) == (&cron, &time_zone));
         let served_until = same.map_or(context.at, |same| same.served_until);
         history.schedules.insert(name.clone(), Schedule { cron, time_zone, served_until });
     }
@@ -97,7 +143,8 @@ pub(crate) fn adopt_schedules<T: Tables>(
     Ok(())
 }
 
-/// Deletes the runs and schedules of a deployment that goes. Its migrations stay, as its database does. Rejected while a run is open.
+/// Deletes the runs and schedules of a deployment that goes. Its migrations stay, as its database
+/// does. Rejected while a run is open.
 pub(crate) fn forget<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &PipelineName,
@@ -105,7 +152,11 @@ pub(crate) fn forget<T: Tables>(
 ) -> Result<(), RuleError> {
     let history = TaskHistory::load(context.tables, pipeline, environment)?;
     if let Some(id) = history.open.first() {
-        return Err(Rejection::Held { subject: Subject::Environment(environment.clone()), holder: Subject::Task(*id) }.into());
+        return Err(Rejection::Held {
+            subject: Subject::Environment(environment.clone()),
+            holder: Subject::Task(*id),
+        }
+        .into());
     }
     for (id, _) in &history.runs {
         context.tables.delete::<TaskRun>(&key(id.0))?;
@@ -113,21 +164,32 @@ pub(crate) fn forget<T: Tables>(
     if history.migrations.is_empty() {
         return Ok(context.tables.delete::<TaskHistory>(&history.key())?);
     }
-    Ok(context.tables.put(&TaskHistory { runs: Vec::new(), schedules: Default::default(), ..history })?)
+    Ok(context.tables.put(&TaskHistory {
+        runs: Vec::new(),
+        schedules: Default::default(),
+        ..history
+    })?)
 }
 
-/// Moves the flags and the migrations of a renamed pipeline or environment, or drops those of a removed one. `new_place` returns None for
-/// other deployments, and an inner None for one that is removed.
+/// Moves the flags and the migrations of a renamed pipeline or environment, or drops those of a
+/// removed one. `new_place` returns None for other deployments, and an inner None for one that is
+/// removed.
 pub(crate) fn relocate<T: Tables>(
     context: &mut Context<'_, T>,
-    new_place: impl Fn(&EnvironmentName, &PipelineName) -> Option<Option<(EnvironmentName, PipelineName)>>,
+    new_place: impl Fn(
+        &EnvironmentName,
+        &PipelineName,
+    ) -> Option<Option<(EnvironmentName, PipelineName)>>,
 ) -> Result<(), RuleError> {
     for history in context.tables.scan::<TaskHistory>(&Scan::all(), SCAN_RECORDS_MAX)? {
         let Some(place) = new_place(&history.environment, &history.pipeline) else { continue };
         context.tables.delete::<TaskHistory>(&history.key())?;
         if let Some((environment, pipeline)) = place {
             let mut moved = TaskHistory { environment, pipeline, ..history };
-            moved.migrations.iter_mut().for_each(|done| done.release.pipeline = moved.pipeline.clone());
+            moved
+                .migrations
+                .iter_mut()
+                .for_each(|done| done.release.pipeline = moved.pipeline.clone());
             context.tables.put(&moved)?;
         }
     }

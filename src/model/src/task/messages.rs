@@ -1,5 +1,5 @@
-//! Messages between servers and agents about the runs of tasks. A session only says that a run concerns its target. Everything that
-//! decides goes over HTTP, to the latest state.
+//! Messages between servers and agents about the runs of tasks. A session only says that a run
+//! concerns its target. Everything that decides goes over HTTP, to the latest state.
 
 use std::collections::BTreeMap;
 
@@ -40,9 +40,11 @@ pub struct AssignedTask {
 }
 
 impl AssignedTask {
-    /// The entry of `run` with the number of its target. None unless that target has something to do or to report.
+    /// The entry of `run` with the number of its target. None unless that target has something to
+    /// do or to report.
     pub fn of(run: &TaskRun) -> Option<(u32, Self)> {
-        let is_awaited = run.is_open() && run.exit.as_ref().is_none_or(|exit| *exit == TaskExit::TargetLost);
+        let is_awaited =
+            run.is_open() && run.exit.as_ref().is_none_or(|exit| *exit == TaskExit::TargetLost);
         let assigned = Self { id: run.id, attempt: run.attempt, is_stopping: run.is_stopping };
         run.target_index().filter(|_| is_awaited).map(|target| (target, assigned))
     }
@@ -70,18 +72,26 @@ impl TaskSpec {
     pub fn of<T: ReadTables>(tables: &T, run: &TaskRun) -> Result<Self, RuleError> {
         let missing = || Rejection::NotFound(Subject::Release(run.release.clone()));
         let release: Release = tables.get(&release_key(&run.release))?.ok_or_else(missing)?;
-        let artifact: Artifact = tables.get(&key(release.artifact.hex().as_str()))?.ok_or_else(missing)?;
+        let artifact: Artifact =
+            tables.get(&key(release.artifact.hex().as_str()))?.ok_or_else(missing)?;
         let mut settings: Service = release.file.task_as_service(&run.settings, &run.environment);
         settings.env.insert("SWELL_TASK".to_owned(), run.id.to_string());
         let rollout = run.rollout().map(|id| Rollout::load(tables, id)).transpose()?.flatten();
         if let Some((rollout, service)) = rollout.zip(release.file.service_of_task(&run.settings)) {
             let addresses = instances::checked(tables, &rollout, &release, service)?;
-            settings.env.extend(addresses.first().map(|address| ("SWELL_URL".to_owned(), format!("http://{address}"))));
+            settings.env.extend(
+                addresses
+                    .first()
+                    .map(|address| ("SWELL_URL".to_owned(), format!("http://{address}"))),
+            );
         }
         let name: ServiceName = run.name.parse().map_err(|_| missing())?;
         let services = [(name, DesiredService { settings, ports: BTreeMap::new() })].into();
         Ok(Self {
-            release: DesiredRelease { services, ..DesiredRelease::new(&run.environment, &release, &artifact) },
+            release: DesiredRelease {
+                services,
+                ..DesiredRelease::new(&run.environment, &release, &artifact)
+            },
             timeout: run.settings.timeout,
             input: if let Trigger::Manual { input, .. } = run.trigger { input } else { None },
             is_manual: matches!(run.trigger, Trigger::Manual { .. }),
@@ -132,7 +142,11 @@ impl OutputPart {
     pub fn last_lines(&self) -> String {
         let text = String::from_utf8_lossy(&self.bytes[self.bytes.len().saturating_sub(4000)..]);
         let tail = &text[text.ceil_char_boundary(text.len().saturating_sub(1900))..];
-        let whole = if tail.len() < text.len() { tail.split_once('\n').map_or(tail, |(_, rest)| rest) } else { tail };
+        let whole = if tail.len() < text.len() {
+            tail.split_once('\n').map_or(tail, |(_, rest)| rest)
+        } else {
+            tail
+        };
         whole.trim_end().to_owned()
     }
 }
@@ -142,6 +156,7 @@ impl OutputPart {
 pub enum TaskExchange {
     /// Asks for the output from `offset` on. The agent waits a moment for some.
     Read { id: TaskId, attempt: u32, offset: u64 },
-    /// Passes input that begins at `offset`; bytes that the agent has already are dropped. The answer's offset counts all bytes taken.
+    /// Passes input that begins at `offset`; bytes that the agent has already are dropped. The
+    /// answer's offset counts all bytes taken.
     Write { id: TaskId, attempt: u32, offset: u64, bytes: Vec<u8>, is_last: bool },
 }

@@ -1,8 +1,9 @@
-//! Tasks: commands of a release that run once, on one target. Migrations, smoke tests, command gates, scheduled jobs and `swell run` are
-//! all a [`TaskRun`].
+//! Tasks: commands of a release that run once, on one target. Migrations, smoke tests, command
+//! gates, scheduled jobs and `swell run` are all a [`TaskRun`].
 //!
 //! - `state`, `end`, `record`: the records of runs, and how a run ends
-//! - `action`, `rejection`, `apply`: how they change. A run is committed as started before its process starts (invariant 13)
+//! - `action`, `rejection`, `apply`: how they change. A run is committed as started before its
+//!   process starts (invariant 13)
 //! - `decide`: which target gets a run, and when its end counts as unknown
 //! - `lifecycle`: what rollouts, undeploys and removals do to runs
 //! - `messages`: what servers and agents say about a run

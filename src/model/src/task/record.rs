@@ -23,6 +23,9 @@ impl Record for TaskRun {
     }
 
     fn uses(&self) -> Uses {
-        Uses { needed: self.is_open().then(|| self.release.clone()).into_iter().collect(), ..Uses::default() }
+        Uses {
+            needed: self.is_open().then(|| self.release.clone()).into_iter().collect(),
+            ..Uses::default()
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! The records of tasks: each run, the runs that have not ended, and what a deployment remembers of them.
+//! The records of tasks: each run, the runs that have not ended, and what a deployment remembers of
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -49,18 +50,21 @@ pub struct TaskRun {
     pub id: TaskId,
     pub environment: EnvironmentName,
     pub release: ReleaseId,
-    /// Name of the task in the pipeline file; `gate-N` for a command gate, and `run` for a person's own command.
+    /// Name of the task in the pipeline file; `gate-N` for a command gate, and `run` for a person's
+    /// own command.
     pub name: String,
     pub settings: Task,
     pub trigger: Trigger,
     pub state: TaskState,
-    /// Counted from 1. It grows whenever the run is given to a target again, so that no earlier target can start it.
+    /// Counted from 1. It grows whenever the run is given to a target again, so that no earlier
+    /// target can start it.
     pub attempt: u32,
     /// Number of times that it was committed as started.
     pub starts: u32,
     /// The target of the present attempt. None while there is none to choose.
     pub target: Option<(u32, TargetName)>,
-    /// The random number with which an agent started the present attempt. Only that agent gets the same answer again.
+    /// The random number with which an agent started the present attempt. Only that agent gets the
+    /// same answer again.
     pub claim: Option<u64>,
     /// Whether its target is to stop the command.
     pub is_stopping: bool,
@@ -72,7 +76,8 @@ pub struct TaskRun {
     pub created_at: Timestamp,
     pub queued_at: Timestamp,
     pub started_at: Option<Timestamp>,
-    /// None while it is open. A run in the state `Unknown` stays open while it waits for a person, or may still be running.
+    /// None while it is open. A run in the state `Unknown` stays open while it waits for a person,
+    /// or may still be running.
     pub ended_at: Option<Timestamp>,
 }
 
@@ -153,9 +158,20 @@ impl TaskHistory {
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn load<T: ReadTables>(tables: &T, pipeline: &PipelineName, environment: &EnvironmentName) -> Result<Self, TablesError> {
+    pub fn load<T: ReadTables>(
+        tables: &T,
+        pipeline: &PipelineName,
+        environment: &EnvironmentName,
+    ) -> Result<Self, TablesError> {
         let (runs, open, migrations, schedules) = Default::default();
-        let empty = Self { pipeline: pipeline.clone(), environment: environment.clone(), runs, open, migrations, schedules };
+        let empty = Self {
+            pipeline: pipeline.clone(),
+            environment: environment.clone(),
+            runs,
+            open,
+            migrations,
+            schedules,
+        };
         Ok(tables.get(&empty.key())?.unwrap_or(empty))
     }
 
@@ -167,8 +183,12 @@ impl TaskHistory {
         self.open.iter().filter_map(|id| tables.get(&key(id.0)).transpose()).collect()
     }
 
-    /// The migrations of releases after `goal`, oldest first. A rollback to `goal` does not undo them.
-    pub fn migrations_since<'h>(&'h self, goal: &'h ReleaseId) -> impl Iterator<Item = &'h Migration> {
+    /// The migrations of releases after `goal`, oldest first. A rollback to `goal` does not undo
+    /// them.
+    pub fn migrations_since<'h>(
+        &'h self,
+        goal: &'h ReleaseId,
+    ) -> impl Iterator<Item = &'h Migration> {
         self.migrations.iter().rev().filter(move |migration| migration.release > *goal)
     }
 }

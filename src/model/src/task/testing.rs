@@ -22,14 +22,24 @@ use crate::{
 
 impl World {
     /// Proposes `action` as the holder of a token.
-    pub(crate) fn by(&mut self, role: Role, name: &str, action: impl Into<Action>) -> Result<Applied, Rejection> {
+    pub(crate) fn by(
+        &mut self,
+        role: Role,
+        name: &str,
+        action: impl Into<Action>,
+    ) -> Result<Applied, Rejection> {
         let mut command = self.command(action);
         command.principal = Principal::new(role, name);
         self.propose(command)
     }
 
-    /// Takes the steps of a rollout until it ends or waits. Bakes take no time, and `is_good` says which targets become healthy.
-    pub(crate) fn drive_with(&mut self, id: RolloutId, is_good: impl Fn(u32) -> bool) -> Option<WaitReason> {
+    /// Takes the steps of a rollout until it ends or waits. Bakes take no time, and `is_good` says
+    /// which targets become healthy.
+    pub(crate) fn drive_with(
+        &mut self,
+        id: RolloutId,
+        is_good: impl Fn(u32) -> bool,
+    ) -> Option<WaitReason> {
         for _ in 0..200 {
             let rollout = self.rollout(id);
             let mut seen = Conditions::from_state(&self.tables, &rollout, Millis(0)).unwrap();
@@ -45,10 +55,12 @@ impl World {
                     }
                 }
                 (_, Some(WaitReason::Convergence { .. } | WaitReason::Restoration { .. })) => {
-                    let deployment = self.get(deployment_key(&rollout.environment, &rollout.pipeline));
+                    let deployment =
+                        self.get(deployment_key(&rollout.environment, &rollout.pipeline));
                     for target in rollout.touched() {
                         let release = assigned_release(&deployment, Some(&rollout), target);
-                        let is_healthy = is_good(target) || rollout.state == RolloutState::RollingBack;
+                        let is_healthy =
+                            is_good(target) || rollout.state == RolloutState::RollingBack;
                         self.report(
                             target,
                             release.as_ref(),
@@ -65,7 +77,8 @@ impl World {
         panic!("{id} does not come to rest");
     }
 
-    /// The same with a release that works everywhere. Returns the code of what the rollout waits for, or its last state.
+    /// The same with a release that works everywhere. Returns the code of what the rollout waits
+    /// for, or its last state.
     pub(crate) fn drive(&mut self, id: RolloutId) -> &'static str {
         self.drive_with(id, |_| true).map_or(self.rollout(id).state.name(), |wait| wait.code())
     }
@@ -76,7 +89,11 @@ impl World {
     }
 
     /// Proposes a step of the present attempt of a run, as the agent of its target.
-    pub(crate) fn as_agent(&mut self, id: TaskId, step: impl FnOnce(u32) -> TaskAction) -> Result<Applied, Rejection> {
+    pub(crate) fn as_agent(
+        &mut self,
+        id: TaskId,
+        step: impl FnOnce(u32) -> TaskAction,
+    ) -> Result<Applied, Rejection> {
         let run: TaskRun = self.get(key(id.0));
         self.by(Role::Agent, run.target.unwrap().1.as_str(), step(run.attempt))
     }
@@ -89,7 +106,14 @@ impl World {
     }
 
     pub(crate) fn end_run(&mut self, id: TaskId, exit: TaskExit) {
-        self.as_agent(id, |attempt| TaskAction::End { id, attempt, exit, last_output: String::new(), output: None }).unwrap();
+        self.as_agent(id, |attempt| TaskAction::End {
+            id,
+            attempt,
+            exit,
+            last_output: String::new(),
+            output: None,
+        })
+        .unwrap();
     }
 
     /// Starts the newest run, and ends it.

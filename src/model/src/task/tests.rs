@@ -14,7 +14,9 @@ use crate::{
 const OK: TaskExit = TaskExit::Status(0);
 
 fn world(deploy: &str, task: &str) -> (World, PipelineFile) {
-    let file = format!("service.app.command = ['app']\n[task.job]\ncommand = ['job']\n{task}\n[deploy.production]\n{deploy}");
+    let file = format!(
+        "service.app.command = ['app']\n[task.job]\ncommand = ['job']\n{task}\n[deploy.production]\n{deploy}"
+    );
     World::with_fleet(3, &file)
 }
 
@@ -33,7 +35,11 @@ fn migration_runs_before_any_target_changes_and_once_for_each_build() {
     let (id, release) = deploy(&mut world, 1, &file);
     assert_eq!((world.drive(id), world.rollout(id).counts.changed), ("task", 0));
     assert_eq!(
-        world.refused(RolloutAction::Promote { rollout: id, force: true, why: Some("hurry".into()) }),
+        world.refused(RolloutAction::Promote {
+            rollout: id,
+            force: true,
+            why: Some("hurry".into())
+        }),
         "migration_pending"
     );
     world.finish_run(OK);
@@ -41,7 +47,11 @@ fn migration_runs_before_any_target_changes_and_once_for_each_build() {
 
     let again = world.start(&release, Purpose::Deploy).unwrap();
     assert_eq!((world.drive(again), world.runs().len()), ("deployed", 1));
-    world.ok(EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None });
+    world.ok(EnvironmentAction::Undeploy {
+        name: name("production"),
+        pipeline: name("shop"),
+        why: None,
+    });
     let back = world.start(&release, Purpose::Deploy).unwrap();
     assert_eq!((world.drive(back), world.runs().len()), ("deployed", 0));
 }
@@ -66,7 +76,11 @@ fn unknown_migration_waits_for_a_person_and_keeps_later_ones_waiting() {
 
     let (second, _) = deploy(&mut world, 2, &file);
     assert_eq!((world.drive(second), world.runs()[1].target.clone()), ("task-unknown", None));
-    world.ok(TaskAction::Resolve { id: run, decision: Decision::Succeeded, why: "the table is there".into() });
+    world.ok(TaskAction::Resolve {
+        id: run,
+        decision: Decision::Succeeded,
+        why: "the table is there".into(),
+    });
     world.ok(TaskAction::Advance { id: world.runs()[1].id });
     world.finish_run(OK);
     assert_eq!(world.drive(second), "deployed");
@@ -103,7 +117,10 @@ fn failing_after_task_or_command_gate_takes_the_release_back() {
         let (bad, _) = deploy(&mut world, 2, &file);
         world.drive(bad);
         if step.starts_with("after") {
-            assert_eq!(world.refused(RolloutAction::Promote { rollout: bad, force: false, why: None }), "needs_force");
+            assert_eq!(
+                world.refused(RolloutAction::Promote { rollout: bad, force: false, why: None }),
+                "needs_force"
+            );
         }
         world.finish_run(TaskExit::Status(2));
         assert_eq!((world.drive(bad), world.assigned(0)), ("rolled-back", Some(stable)), "{step}");
@@ -121,7 +138,8 @@ fn rollback_runs_no_migration_and_knows_those_since_its_release() {
     });
     let back = world.start(&releases[0], Purpose::Rollback).unwrap();
     assert_eq!((world.drive(back), world.runs().len()), ("deployed", 3));
-    let since: Vec<_> = history(&world).migrations_since(&releases[0]).map(|done| done.release.clone()).collect();
+    let since: Vec<_> =
+        history(&world).migrations_since(&releases[0]).map(|done| done.release.clone()).collect();
     assert_eq!(since, releases[1..]);
 }
 
@@ -149,10 +167,13 @@ fn each_due_time_gets_one_run_and_never_two_at_once() {
     assert_eq!(world.runs().len(), 20);
 
     world.ok(serve(served(&world)));
-    let undeploy = EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None };
+    let undeploy =
+        EnvironmentAction::Undeploy { name: name("production"), pipeline: name("shop"), why: None };
     assert_eq!(world.refused(undeploy.clone()), "held");
     world.finish_run(TaskExit::Signal(9));
-    assert!(world.runs().last().is_some_and(|run| run.state == TaskState::Unknown && !run.is_open()));
+    assert!(
+        world.runs().last().is_some_and(|run| run.state == TaskState::Unknown && !run.is_open())
+    );
     world.ok(undeploy);
     assert_eq!((world.runs().len(), history(&world).schedules.len()), (0, 0));
 }
@@ -175,5 +196,7 @@ fn output_keeps_its_end_and_its_offsets() {
     (0..100_000).for_each(|line| output.append(format!("line {line:05}\n").as_bytes()));
     assert_eq!((output.end(), output.page(0).offset), (1_100_000, 1_100_000 - (512 << 10)));
     assert_eq!(output.page(1_099_989).bytes, b"line 99999\n");
-    assert!(output.last_lines().starts_with("line 998") && output.last_lines().ends_with("line 99999"));
+    assert!(
+        output.last_lines().starts_with("line 998") && output.last_lines().ends_with("line 99999")
+    );
 }

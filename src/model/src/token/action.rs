@@ -5,13 +5,15 @@ use serde::{Deserialize, Serialize};
 use super::grant::Grant;
 use crate::{digest::Digest, ids::TokenId, units::Millis};
 
-/// Actions on tokens. Proposed by admins, and by a server for the tokens in its data folder. Changes are rejected if the proposer's own
-/// token was revoked meanwhile.
+/// Actions on tokens. Proposed by admins, and by a server for the tokens in its data folder.
+/// Changes are rejected if the proposer's own token was revoked meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TokenAction {
-    /// Creates a token whose secret has this hash: `token.created`. Also forgets a few that ended long ago.
+    /// Creates a token whose secret has this hash: `token.created`. Also forgets a few that ended
+    /// long ago.
     Create { hash: Digest, grant: Box<Grant>, lifetime: Millis, why: Option<String> },
-    /// Lets a token expire after `lifetime` from now, also one that has expired: `token.renewed`. Rejected once it is revoked.
+    /// Lets a token expire after `lifetime` from now, also one that has expired: `token.renewed`.
+    /// Rejected once it is revoked.
     Renew {
         token: TokenId,
         /// None: as long as when it was created or last renewed.
@@ -20,10 +22,11 @@ pub enum TokenAction {
     },
     /// Ends a token for good: `token.revoked`. Changes nothing the second time.
     Revoke { token: TokenId, why: Option<String> },
-    /// Records that a browser was signed in with a link that `token` made: `token.link-used`. Rejected once the token is revoked.
+    /// Records that a browser was signed in with a link that `token` made: `token.link-used`.
+    /// Rejected once the token is revoked.
     RecordLinkUse { token: TokenId },
-    /// Records that requests of the principal were refused: `access.denied`. Proposed by the server that refused them, which bounds how
-    /// often.
+    /// Records that requests of the principal were refused: `access.denied`. Proposed by the server
+    /// that refused them, which bounds how often.
     RecordDenial {
         /// Reason for the last of them.
         denial: Denial,

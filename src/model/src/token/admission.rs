@@ -1,4 +1,5 @@
-//! Holds what agents and gateways say of themselves to the grants of their tokens. Knows nothing of sessions.
+//! Holds what agents and gateways say of themselves to the grants of their tokens. Knows nothing of
+//! sessions.
 
 use std::net::IpAddr;
 
@@ -18,7 +19,11 @@ pub struct Mismatch {
 }
 
 fn mismatch(property: &'static str, claimed: impl ToString, granted: impl ToString) -> Mismatch {
-    Mismatch { property, claimed: cut(&claimed.to_string(), CLAIM_BYTES_MAX), granted: granted.to_string() }
+    Mismatch {
+        property,
+        claimed: cut(&claimed.to_string(), CLAIM_BYTES_MAX),
+        granted: granted.to_string(),
+    }
 }
 
 fn same(property: &'static str, claimed: &str, granted: &str) -> Result<(), Mismatch> {
@@ -38,7 +43,11 @@ pub fn admit_agent(grant: &Grant, info: &TargetInfo, peer: IpAddr) -> Result<(),
         return Err(mismatch("labels", joined_labels(&info.labels), joined_labels(&target.labels)));
     }
     if target.addresses.is_empty() {
-        return if is_own_address(info.address, peer) { Ok(()) } else { Err(mismatch("address", info.address, peer)) };
+        return if is_own_address(info.address, peer) {
+            Ok(())
+        } else {
+            Err(mismatch("address", info.address, peer))
+        };
     }
     if target.addresses.contains(&info.address) {
         Ok(())
@@ -47,25 +56,35 @@ pub fn admit_agent(grant: &Grant, info: &TargetInfo, peer: IpAddr) -> Result<(),
     }
 }
 
-/// Whether an agent that connects from `peer` has `address`. `localhost` may be ::1 for the session and 127.0.0.1 for services.
+/// Whether an agent that connects from `peer` has `address`. `localhost` may be ::1 for the session
+/// and 127.0.0.1 for services.
 pub(crate) fn is_own_address(address: IpAddr, peer: IpAddr) -> bool {
     address == peer || address.is_loopback() && peer.is_loopback()
 }
 
-/// The services whose routes the gateway `name` gets when it asks for `wanted`. To ask for all is to ask for all that are granted.
+/// The services whose routes the gateway `name` gets when it asks for `wanted`. To ask for all is
+/// to ask for all that are granted.
 ///
 /// # Errors
 /// When it has another name, or names an environment that is not granted.
-pub fn admit_gateway(grant: &Grant, name: &str, wanted: &ServedServices) -> Result<ServedServices, Mismatch> {
+pub fn admit_gateway(
+    grant: &Grant,
+    name: &str,
+    wanted: &ServedServices,
+) -> Result<ServedServices, Mismatch> {
     same("role", Role::Gateway.name(), grant.role.name())?;
     same("name", name, &grant.name)?;
     let Some(granted) = &grant.environments else { return Ok(wanted.clone()) };
     let foreign = match wanted {
         ServedServices::All => return Ok(ServedServices::Environments(granted.clone())),
         ServedServices::Environments(environments) => environments.difference(granted).next(),
-        ServedServices::Only(services) => {
-            services.iter().map(|service| &service.environment).find(|name| !granted.contains(*name))
-        }
+        ServedServices::Only(services) => services
+            .iter()
+            .map(|service| &service.environment)
+            .find(|name| !granted.contains(*name)),
     };
-    foreign.map_or_else(|| Ok(wanted.clone()), |foreign| Err(mismatch("environment", foreign, joined(granted))))
+    foreign.map_or_else(
+        || Ok(wanted.clone()),
+        |foreign| Err(mismatch("environment", foreign, joined(granted))),
+    )
 }

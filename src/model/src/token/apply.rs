@@ -22,20 +22,26 @@ use crate::{
 /// The longest lifetime: two years.
 const LIFETIME_MAX: Millis = Millis::from_secs(730 * 86_400);
 
-/// Least time for which state keeps a token after its end, so that it can be renewed and denials name its holder: 30 days.
+/// Least time for which state keeps a token after its end, so that it can be renewed and denials
+/// name its holder: 30 days.
 const KEPT_AFTER_END: Millis = Millis::from_secs(30 * 86_400);
 
-/// The most tokens that a new one lets state forget. More than one, so that those that ended do not pile up.
+/// The most tokens that a new one lets state forget. More than one, so that those that ended do not
+/// pile up.
 const FORGOTTEN_AT_ONCE: usize = 4;
 
 /// The most addresses, or environments, of a grant.
 pub(crate) const LISTED_MAX: usize = 64;
 
 /// Applies an action on tokens.
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &TokenAction,
+) -> Result<Subject, RuleError> {
     let own = context.origin.and_then(|origin| origin.token);
     if let Some(own) = own.filter(|_| !matches!(action, TokenAction::RecordDenial { .. })) {
-        // Else a request that was held open across the revocation would leave its sender a new token.
+        // Else a request that was held open across the revocation would leave its sender a new
+        // token.
         unrevoked(context, own)?;
     }
     match action {
@@ -66,7 +72,10 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TokenActio
         TokenAction::RecordDenial { denial, request, count } => {
             let subject = own.map_or(Subject::Cluster, Subject::Token);
             let event = context.event(subject.clone(), EventKind::AccessDenied);
-            event.data(DataKey::Reason, denial.name()).data(DataKey::Request, request).data(DataKey::Count, count);
+            event
+                .data(DataKey::Reason, denial.name())
+                .data(DataKey::Request, request)
+                .data(DataKey::Count, count);
             Ok(subject)
         }
     }
@@ -105,7 +114,9 @@ pub(crate) fn create<T: Tables>(
     }
     if let Some(TargetGrant { region, zone, labels, addresses }) = &grant.target {
         event.data(DataKey::Region, region).data(DataKey::Zone, zone);
-        event.data(DataKey::Labels, joined_labels(labels)).data(DataKey::Addresses, joined(addresses));
+        event
+            .data(DataKey::Labels, joined_labels(labels))
+            .data(DataKey::Addresses, joined(addresses));
     }
     if let Some(environments) = &grant.environments {
         event.data(DataKey::Environment, joined(environments));
@@ -115,10 +126,15 @@ pub(crate) fn create<T: Tables>(
 }
 
 /// Revokes a token, unless it is revoked already: `token.revoked`.
-pub(crate) fn revoke<T: Tables>(context: &mut Context<'_, T>, before: Token, why: Option<&String>) -> Result<(), RuleError> {
+pub(crate) fn revoke<T: Tables>(
+    context: &mut Context<'_, T>,
+    before: Token,
+    why: Option<&String>,
+) -> Result<(), RuleError> {
     if !before.is_revoked {
         context.tables.delete::<TokenByExpiry>(&before.by_expiry().key())?;
-        let revoked = Token { is_revoked: true, expires_at: before.expires_at.min(context.wall), ..before };
+        let revoked =
+            Token { is_revoked: true, expires_at: before.expires_at.min(context.wall), ..before };
         put(context, &revoked)?;
         event(context, &revoked, EventKind::TokenRevoked).why_given(why);
     }
@@ -126,10 +142,15 @@ pub(crate) fn revoke<T: Tables>(context: &mut Context<'_, T>, before: Token, why
 }
 
 /// Lets a token expire after `lifetime` from now.
-pub(crate) fn extend<T: Tables>(context: &mut Context<'_, T>, before: Token, lifetime: Millis) -> Result<Token, RuleError> {
+pub(crate) fn extend<T: Tables>(
+    context: &mut Context<'_, T>,
+    before: Token,
+    lifetime: Millis,
+) -> Result<Token, RuleError> {
     context.tables.delete::<TokenByExpiry>(&before.by_expiry().key())?;
     let expires_at_uptime = Millis(context.cluster.clock.uptime.0 + lifetime.0);
-    let renewed = Token { lifetime, expires_at: context.wall.plus(lifetime), expires_at_uptime, ..before };
+    let renewed =
+        Token { lifetime, expires_at: context.wall.plus(lifetime), expires_at_uptime, ..before };
     put(context, &renewed)?;
     Ok(renewed)
 }
@@ -139,7 +160,11 @@ fn put<T: Tables>(context: &mut Context<'_, T>, token: &Token) -> Result<(), Rul
     Ok(context.tables.put(&token.by_expiry())?)
 }
 
-fn event<'c, T: Tables>(context: &'c mut Context<'_, T>, token: &Token, kind: EventKind) -> &'c mut Draft {
+fn event<'c, T: Tables>(
+    context: &'c mut Context<'_, T>,
+    token: &Token,
+    kind: EventKind,
+) -> &'c mut Draft {
     let event = context.event(Subject::Token(token.id()), kind);
     event.data(DataKey::Holder, token.grant.holder()).data(DataKey::ExpiresAt, token.expires_at.0)
 }
@@ -148,14 +173,29 @@ fn existing<T: Tables>(context: &Context<'_, T>, id: TokenId) -> Result<Token, R
     context.tables.get(&key(id.0))?.ok_or_else(|| Rejection::NotFound(Subject::Token(id)).into())
 }
 
-pub(crate) fn unrevoked<T: Tables>(context: &Context<'_, T>, id: TokenId) -> Result<Token, RuleError> {
+pub(crate) fn unrevoked<T: Tables>(
+    context: &Context<'_, T>,
+    id: TokenId,
+) -> Result<Token, RuleError> {
     let token = existing(context, id)?;
-    if token.is_revoked { Err(Rejection::TokenRevoked(Subject::Token(id)).into()) } else { Ok(token) }
+    if token.is_revoked {
+        Err(Rejection::TokenRevoked(Subject::Token(id)).into())
+    } else {
+        Ok(token)
+    }
 }
 
-/// Removes a few tokens that ended long ago by both clocks, so that a jump of the wall clock removes none.
-fn forget_ended<T: Tables>(context: &mut Context<'_, T>, group: ExpiryGroup) -> Result<(), RuleError> {
-    let now = if group == ExpiryGroup::Keys { Timestamp(context.cluster.clock.uptime.0) } else { context.at.min(context.wall) };
+/// Removes a few tokens that ended long ago by both clocks, so that a jump of the wall clock
+/// removes none.
+fn forget_ended<T: Tables>(
+    context: &mut Context<'_, T>,
+    group: ExpiryGroup,
+) -> Result<(), RuleError> {
+    let now = if group == ExpiryGroup::Keys {
+        Timestamp(context.cluster.clock.uptime.0)
+    } else {
+        context.at.min(context.wall)
+    };
     let oldest = Scan::prefix(TokenByExpiry::prefix(group));
     for listed in context.tables.scan::<TokenByExpiry>(&oldest, FORGOTTEN_AT_ONCE)? {
         if now.since(listed.expires_at) <= KEPT_AFTER_END {
@@ -176,9 +216,13 @@ fn checked_lifetime(lifetime: Millis) -> Result<Millis, RuleError> {
     Err(invalid("lifetime", format!("it must be between 1s and {LIFETIME_MAX}")))
 }
 
-pub(crate) fn check_grant(Grant { role, name, target, environments }: &Grant) -> Result<(), RuleError> {
+pub(crate) fn check_grant(
+    Grant { role, name, target, environments }: &Grant,
+) -> Result<(), RuleError> {
     let wrong_name = match role {
-        Role::System | Role::Server => return Err(invalid("role", format!("`{role}` has no tokens"))),
+        Role::System | Role::Server => {
+            return Err(invalid("role", format!("`{role}` has no tokens")));
+        }
         Role::Agent => name.parse::<TargetName>().err().map(|error| error.to_string()),
         Role::Runner => name.parse::<RunnerName>().err().map(|error| error.to_string()),
         _ => (!is_user(name)).then(|| "it must have 1 to 64 of `A-Z a-z 0-9 . _ @ + -`".to_owned()),
@@ -187,10 +231,19 @@ pub(crate) fn check_grant(Grant { role, name, target, environments }: &Grant) ->
         return Err(invalid("name", why));
     }
     if target.is_some() != (*role == Role::Agent) {
-        return Err(invalid("role", "tokens of agents, and only those, have a region, a zone, labels and addresses"));
+        return Err(invalid(
+            "role",
+            "tokens of agents, and only those, have a region, a zone, labels and addresses",
+        ));
     }
-    if environments.as_ref().is_some_and(|listed| *role != Role::Gateway || !(1..=LISTED_MAX).contains(&listed.len())) {
-        return Err(invalid("environments", format!("only tokens of gateways name them, between 1 and {LISTED_MAX}")));
+    if environments
+        .as_ref()
+        .is_some_and(|listed| *role != Role::Gateway || !(1..=LISTED_MAX).contains(&listed.len()))
+    {
+        return Err(invalid(
+            "environments",
+            format!("only tokens of gateways name them, between 1 and {LISTED_MAX}"),
+        ));
     }
     let Some(target) = target else { return Ok(()) };
     if target.addresses.len() > LISTED_MAX {

@@ -26,7 +26,8 @@ pub enum Credential {
     },
 }
 
-/// The claims that a join token allows. Among regions, zones and values of labels, `*` stands for any.
+/// The claims that a join token allows. Among regions, zones and values of labels, `*` stands for
+/// any.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinTerms {
     pub uses_left: u32,
@@ -34,7 +35,8 @@ pub struct JoinTerms {
     pub regions: BTreeSet<String>,
     /// Empty: only `default`.
     pub zones: BTreeSet<String>,
-    /// The labels that an agent may have, with their values. It need not have any. A runner gets them all.
+    /// The labels that an agent may have, with their values. It need not have any. A runner gets
+    /// them all.
     pub labels: BTreeMap<String, BTreeSet<String>>,
     /// Empty: only the one that an agent connects from.
     pub addresses: BTreeSet<IpAddr>,
@@ -45,7 +47,10 @@ pub struct JoinTerms {
 impl fmt::Display for JoinTerms {
     /// Writes `uses=3 zones=a,b labels=role=web`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let labels = self.labels.iter().flat_map(|(name, values)| values.iter().map(move |value| format!("{name}={value}")));
+        let labels = self
+            .labels
+            .iter()
+            .flat_map(|(name, values)| values.iter().map(move |value| format!("{name}={value}")));
         let lists = [
             ("regions", joined(&self.regions)),
             ("zones", joined(&self.zones)),
@@ -54,6 +59,9 @@ impl fmt::Display for JoinTerms {
             ("environments", joined(self.environments.iter().flatten())),
         ];
         write!(f, "uses={}", self.uses_left)?;
-        lists.iter().filter(|(_, list)| !list.is_empty()).try_for_each(|(name, list)| write!(f, " {name}={list}"))
+        lists
+            .iter()
+            .filter(|(_, list)| !list.is_empty())
+            .try_for_each(|(name, list)| write!(f, " {name}={list}"))
     }
 }

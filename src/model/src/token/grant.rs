@@ -1,4 +1,5 @@
-//! The identity that a token proves, as an administrator decided it. Knows nothing of how it is stored or checked.
+//! The identity that a token proves, as an administrator decided it. Knows nothing of how it is
+//! stored or checked.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +14,8 @@ use crate::{
     units::Millis,
 };
 
-/// The lifetime of a token of `role` unless another is asked for: 90 days for people, a year for machines.
+/// The lifetime of a token of `role` unless another is asked for: 90 days for people, a year for
+/// machines.
 pub const fn default_lifetime(role: Role) -> Millis {
     Millis::from_secs(86_400 * if role.is_person() { 90 } else { 365 })
 }
@@ -22,12 +24,14 @@ pub const fn default_lifetime(role: Role) -> Millis {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub role: Role,
-    /// Name of the person, target, runner or gateway. Several tokens may have it, so that one can be replaced without a gap.
+    /// Name of the person, target, runner or gateway. Several tokens may have it, so that one can
+    /// be replaced without a gap.
     pub name: String,
     /// Set for agents, and only for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<TargetGrant>,
-    /// The environments whose routes a gateway gets. None for a gateway that gets all, and for other roles.
+    /// The environments whose routes a gateway gets. None for a gateway that gets all, and for
+    /// other roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environments: Option<BTreeSet<EnvironmentName>>,
 }
@@ -51,7 +55,8 @@ pub struct TargetGrant {
     pub zone: String,
     /// All of its labels.
     pub labels: BTreeMap<String, String>,
-    /// Addresses to which it may have gateways send requests. Empty: only the one that it connects from.
+    /// Addresses to which it may have gateways send requests. Empty: only the one that it connects
+    /// from.
     pub addresses: BTreeSet<IpAddr>,
 }
 

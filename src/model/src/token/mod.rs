@@ -1,4 +1,5 @@
-//! Tokens: one for each person and machine, of which state has only the hash. Knows nothing of secrets, nor of how they arrive.
+//! Tokens: one for each person and machine, of which state has only the hash. Knows nothing of
+//! secrets, nor of how they arrive.
 
 mod action;
 pub mod admission;
@@ -17,4 +18,7 @@ pub use self::credential::{Credential, JoinTerms};
 pub use self::downloads::target_of;
 pub use self::downloads::{may_download, may_download_for};
 pub use self::grant::{Grant, TargetGrant, default_lifetime};
-pub use self::state::{EXPIRY_WARNING, RENEWAL_GRACE, Token, TokenByExpiry, TokenByName, TokenState, next_machine_expiry};
+pub use self::state::{
+    EXPIRY_WARNING, RENEWAL_GRACE, Token, TokenByExpiry, TokenByName, TokenState,
+    next_machine_expiry,
+};

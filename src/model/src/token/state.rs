@@ -1,5 +1,6 @@
-//! Records of tokens. Their times are those of wall clocks: the adopted time stands still between commands, and a token must expire then too.
-//! The keys of machines age with the cluster's uptime instead, so that no clock and no outage locks a fleet out.
+//! Records of tokens. Their times are those of wall clocks: the adopted time stands still between
+//! commands, and a token must expire then too. The keys of machines age with the cluster's uptime
+//! instead, so that no clock and no outage locks a fleet out.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -24,7 +25,8 @@ pub const RENEWAL_GRACE: Millis = Millis::from_secs(90 * 86_400);
 /// A token without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// SHA-256 of the key, or of the secret, which has 256 random bits and so needs neither salt nor a slow hash.
+    /// SHA-256 of the key, or of the secret, which has 256 random bits and so needs neither salt
+    /// nor a slow hash.
     pub hash: Digest,
     pub credential: Credential,
     pub grant: Grant,
@@ -51,7 +53,8 @@ pub enum TokenState {
 }
 
 impl Token {
-    /// Reads the token whose secret has `hash`, valid or not. The time that this takes may tell of hashes, which lead to no secret.
+    /// Reads the token whose secret has `hash`, valid or not. The time that this takes may tell of
+    /// hashes, which lead to no secret.
     ///
     /// # Errors
     /// When state cannot be read.
@@ -70,16 +73,23 @@ impl Token {
             _ if self.is_revoked => TokenState::Revoked,
             Millis(0) => TokenState::Expired,
             // Keys renew themselves, and join tokens are meant to end soon.
-            left if left <= EXPIRY_WARNING && self.credential == Credential::Secret => TokenState::Expiring,
+            left if left <= EXPIRY_WARNING && self.credential == Credential::Secret => {
+                TokenState::Expiring
+            }
             _ => TokenState::Active,
         }
     }
 
-    /// The same as people are shown it: a join token that a rotation of the CA has ended counts as revoked.
+    /// The same as people are shown it: a join token that a rotation of the CA has ended counts as
+    /// revoked.
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn shown_state<T: ReadTables>(&self, tables: &T, now: Timestamp) -> Result<TokenState, TablesError> {
+    pub fn shown_state<T: ReadTables>(
+        &self,
+        tables: &T,
+        now: Timestamp,
+    ) -> Result<TokenState, TablesError> {
         Ok(if self.is_of_former_authority(tables)? { TokenState::Revoked } else { self.state(now) })
     }
 
@@ -94,7 +104,8 @@ impl Token {
 
     /// The time until which its sessions and streams may go on. None if they must end.
     pub fn sessions_end(&self, now: Timestamp) -> Option<Timestamp> {
-        let end = if self.credential == Credential::Key { Timestamp(u64::MAX) } else { self.expires_at };
+        let end =
+            if self.credential == Credential::Key { Timestamp(u64::MAX) } else { self.expires_at };
         (now < end && !self.is_revoked).then_some(end)
     }
 
@@ -103,9 +114,12 @@ impl Token {
         uptime >= self.expires_at_uptime
     }
 
-    /// Whether it is a join token from before the last rotation. Its text names the former CA, whose thief could pass for a server and be
-    /// given the secret.
-    pub(crate) fn is_of_former_authority<T: ReadTables>(&self, tables: &T) -> Result<bool, TablesError> {
+    /// Whether it is a join token from before the last rotation. Its text names the former CA,
+    /// whose thief could pass for a server and be given the secret.
+    pub(crate) fn is_of_former_authority<T: ReadTables>(
+        &self,
+        tables: &T,
+    ) -> Result<bool, TablesError> {
         let Credential::Join { authority, .. } = self.credential else { return Ok(false) };
         Ok(authority != Authority::present_number(tables)?)
     }
@@ -122,10 +136,14 @@ impl Token {
 
     pub(super) fn by_expiry(&self) -> TokenByExpiry {
         let (group, expires_at) = match self.credential {
-            Credential::Secret if self.grant.role.is_person() => (ExpiryGroup::People, self.expires_at),
+            Credential::Secret if self.grant.role.is_person() => {
+                (ExpiryGroup::People, self.expires_at)
+            }
             Credential::Secret => (ExpiryGroup::Machines, self.expires_at),
             Credential::Join { .. } => (ExpiryGroup::JoinTokens, self.expires_at),
-            Credential::Key => (ExpiryGroup::Keys, Timestamp(self.expires_at_uptime.0).plus(RENEWAL_GRACE)),
+            Credential::Key => {
+                (ExpiryGroup::Keys, Timestamp(self.expires_at_uptime.0).plus(RENEWAL_GRACE))
+            }
         };
         TokenByExpiry { group, expires_at, token: self.id() }
     }
@@ -190,7 +208,10 @@ impl Record for TokenByExpiry {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn next_machine_expiry<T: ReadTables>(tables: &T, now: Timestamp) -> Result<Option<Timestamp>, TablesError> {
+pub fn next_machine_expiry<T: ReadTables>(
+    tables: &T,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, TablesError> {
     let machines = TokenByExpiry::prefix(ExpiryGroup::Machines);
     let later = Scan::prefix(machines.clone()).after(machines.then(now.0).then(u64::MAX));
     Ok(tables.scan::<TokenByExpiry>(&later, 1)?.first().map(|first| first.expires_at))

@@ -51,7 +51,10 @@ fn ada() -> Grant {
 fn agent(addresses: &[&str]) -> Grant {
     let TargetInfo { name, region, zone, labels, .. } = info(1);
     let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
-    Grant { target: Some(TargetGrant { region, zone, labels, addresses }), ..Grant::new(Role::Agent, name.as_str()) }
+    Grant {
+        target: Some(TargetGrant { region, zone, labels, addresses }),
+        ..Grant::new(Role::Agent, name.as_str())
+    }
 }
 
 fn apply_at(world: &mut World, at: Timestamp, action: TokenAction) {
@@ -71,9 +74,16 @@ fn expired_token_can_be_renewed_and_revoked_one_cannot() {
     let next = |world: &World, now| next_machine_expiry(&world.tables, now).unwrap();
     assert_eq!((next(&world, first.created_at), next(&world, end)), (Some(end), None));
     apply_at(&mut world, end, renew(1, None));
-    assert_eq!((token(&world, 1).unwrap().denial(end), next(&world, first.created_at)), (None, Some(end.plus(MONTH))));
+    assert_eq!(
+        (token(&world, 1).unwrap().denial(end), next(&world, first.created_at)),
+        (None, Some(end.plus(MONTH)))
+    );
     assert_eq!([world.ok(revoke(1)).events.len(), world.ok(revoke(1)).events.len()], [1, 0]);
-    assert_eq!(token(&world, 1).unwrap().denial(Timestamp(0)), Some(Denial::TokenRevoked), "whatever a clock says");
+    assert_eq!(
+        token(&world, 1).unwrap().denial(Timestamp(0)),
+        Some(Denial::TokenRevoked),
+        "whatever a clock says"
+    );
     assert_eq!(next(&world, end), None);
     let refused = [renew(1, None), create(1, ada()), revoke(3)].map(|action| world.refused(action));
     assert_eq!(refused, ["token_revoked", "exists", "not_found"]);
@@ -94,7 +104,10 @@ fn sessions_end_with_the_expiry_of_a_secret_and_with_any_revocation() {
     world.ok(create(1, ada()));
     let secret = token(&world, 1).unwrap();
     let (end, last) = (secret.expires_at, Timestamp(secret.expires_at.0 - 1));
-    assert_eq!([last, end, end.plus(MONTH)].map(|now| secret.sessions_end(now)), [Some(end), None, None]);
+    assert_eq!(
+        [last, end, end.plus(MONTH)].map(|now| secret.sessions_end(now)),
+        [Some(end), None, None]
+    );
     let of_machine = Token { credential: Credential::Key, ..secret.clone() };
     assert_eq!(of_machine.sessions_end(end), Some(Timestamp(u64::MAX)));
     for valid in [secret, of_machine] {
@@ -104,13 +117,20 @@ fn sessions_end_with_the_expiry_of_a_secret_and_with_any_revocation() {
 
 #[test]
 fn token_lasts_90_days_for_people_and_a_year_for_machines_by_default() {
-    assert_eq!([Role::Admin, Role::Agent].map(default_lifetime), [90, 365].map(|days| Millis::from_secs(days * 86_400)));
+    assert_eq!(
+        [Role::Admin, Role::Agent].map(default_lifetime),
+        [90, 365].map(|days| Millis::from_secs(days * 86_400))
+    );
 }
 
 #[test]
 fn terms_of_a_join_token_are_shown_without_the_empty_lists() {
-    let (zones, labels) = (["a".into(), "b".into()].into(), [("role".into(), ["web".into()].into())].into());
-    assert_eq!(JoinTerms { uses_left: 3, zones, labels, ..JoinTerms::default() }.to_string(), "uses=3 zones=a,b labels=role=web");
+    let (zones, labels) =
+        (["a".into(), "b".into()].into(), [("role".into(), ["web".into()].into())].into());
+    assert_eq!(
+        JoinTerms { uses_left: 3, zones, labels, ..JoinTerms::default() }.to_string(),
+        "uses=3 zones=a,b labels=role=web"
+    );
 }
 
 #[test]
@@ -129,7 +149,15 @@ fn token_without_expiry_or_with_a_grant_of_another_role_is_refused() {
     let two_years = Millis::from_secs(730 * 86_400);
     world.ok(renew(1, Some(two_years)));
     for lifetime in [Millis(0), Millis(two_years.0 + 1), Millis(u64::MAX)] {
-        assert_eq!(world.refused(TokenAction::Create { hash: hash(2), grant: Box::new(ada()), lifetime, why: None }), "invalid");
+        assert_eq!(
+            world.refused(TokenAction::Create {
+                hash: hash(2),
+                grant: Box::new(ada()),
+                lifetime,
+                why: None
+            }),
+            "invalid"
+        );
         assert_eq!(world.refused(renew(1, Some(lifetime))), "invalid");
     }
     for grant in [
@@ -159,7 +187,9 @@ fn addresses_of_an_agent_are_bounded() {
 fn request_in_flight_creates_no_token_after_its_own_was_revoked() {
     let mut world = World::new();
     world.ok(create(1, ada()));
-    let principal = ada().holder().with_origin(Origin { token: Some(TokenId::of(&hash(1))), address: [10, 0, 0, 9].into() });
+    let principal = ada()
+        .holder()
+        .with_origin(Origin { token: Some(TokenId::of(&hash(1))), address: [10, 0, 0, 9].into() });
     let send = |world: &mut World, action: TokenAction| {
         let command = Command { principal: principal.clone(), ..world.command(action) };
         world.propose(command)
@@ -168,7 +198,15 @@ fn request_in_flight_creates_no_token_after_its_own_was_revoked() {
     assert_eq!(token(&world, 2).unwrap().created_by, ada().holder(), "only events have the origin");
     world.ok(revoke(1));
     assert_eq!(send(&mut world, create(3, ada())).unwrap_err().code(), "token_revoked");
-    send(&mut world, TokenAction::RecordDenial { denial: Denial::TokenRevoked, request: "GET /".into(), count: 1 }).unwrap();
+    send(
+        &mut world,
+        TokenAction::RecordDenial {
+            denial: Denial::TokenRevoked,
+            request: "GET /".into(),
+            count: 1,
+        },
+    )
+    .unwrap();
 }
 
 #[test]
@@ -195,7 +233,9 @@ fn token_is_forgotten_30_days_after_its_end_but_not_by_a_jump_of_the_clock() {
 fn agent_is_admitted_only_as_granted() {
     let peer = [192, 0, 2, 1].into();
     let own = || TargetInfo { address: peer, ..info(1) };
-    let refused = |grant: Grant, info: TargetInfo| admit_agent(&grant, &info, peer).err().map(|mismatch| mismatch.property);
+    let refused = |grant: Grant, info: TargetInfo| {
+        admit_agent(&grant, &info, peer).err().map(|mismatch| mismatch.property)
+    };
     assert_eq!(refused(agent(&[]), own()), None);
     for (property, info) in [
         ("name", TargetInfo { name: name("db-1"), ..own() }),
@@ -207,21 +247,29 @@ fn agent_is_admitted_only_as_granted() {
     ] {
         assert_eq!(refused(agent(&[]), info), Some(property));
     }
-    assert_eq!(refused(agent(&["192.0.2.7"]), TargetInfo { address: [192, 0, 2, 7].into(), ..own() }), None);
+    assert_eq!(
+        refused(agent(&["192.0.2.7"]), TargetInfo { address: [192, 0, 2, 7].into(), ..own() }),
+        None
+    );
     assert_eq!(refused(agent(&["192.0.2.7"]), own()), Some("address"));
     assert_eq!(refused(ada(), own()), Some("role"));
 }
 
 #[test]
 fn gateway_is_admitted_only_to_its_environments() {
-    let grant = Grant { environments: Some([name("staging")].into()), ..Grant::new(Role::Gateway, "edge") };
-    let (own, foreign) = ("shop/staging/web".parse().unwrap(), "shop/production/web".parse().unwrap());
+    let grant =
+        Grant { environments: Some([name("staging")].into()), ..Grant::new(Role::Gateway, "edge") };
+    let (own, foreign) =
+        ("shop/staging/web".parse().unwrap(), "shop/production/web".parse().unwrap());
     let served = admit_gateway(&grant, "edge", &ServedServices::All).unwrap();
     assert!(served.contains(&own) && !served.contains(&foreign));
     let only = ServedServices::Only([own.clone()].into());
     assert_eq!(admit_gateway(&grant, "other", &only).unwrap_err().property, "name");
     assert_eq!(admit_gateway(&grant, "edge", &only), Ok(only));
-    for wanted in [ServedServices::Only([own, foreign].into()), ServedServices::Environments([name("production")].into())] {
+    for wanted in [
+        ServedServices::Only([own, foreign].into()),
+        ServedServices::Environments([name("production")].into()),
+    ] {
         assert_eq!(admit_gateway(&grant, "edge", &wanted).unwrap_err().claimed, "production");
     }
 }
@@ -231,7 +279,10 @@ fn agent_downloads_only_artifacts_of_pipelines_in_its_environments() {
     let (mut world, file) = World::with_fleet(2, FILE);
     let (release, _) = (world.release(1, &file), world.release(2, &file));
     let may = |world: &World, agent: &str, number: u8, built_by: &str| {
-        let artifact = Artifact { pipeline: name(built_by), ..world.get(key(artifact(number).digest.hex().as_str())) };
+        let artifact = Artifact {
+            pipeline: name(built_by),
+            ..world.get(key(artifact(number).digest.hex().as_str()))
+        };
         may_download(&world.tables, &agent_grant(agent), &artifact).unwrap()
     };
     assert!(!may(&world, "web-1", 1, "shop"), "nothing is deployed");
@@ -239,7 +290,10 @@ fn agent_downloads_only_artifacts_of_pipelines_in_its_environments() {
     assert!(may(&world, "web-1", 1, "shop") && may(&world, "web-1", 1, "other"));
     world.complete(rollout);
     assert!(may(&world, "web-1", 1, "other") && !may(&world, "web-1", 2, "other"));
-    let narrowed = Environment { selector: [("tier".into(), "payments".into())].into(), ..world.get(key("production")) };
+    let narrowed = Environment {
+        selector: [("tier".into(), "payments".into())].into(),
+        ..world.get(key("production"))
+    };
     world.put(&narrowed);
     world.ok(FleetAction::Join { info: info(7) });
     assert!(!may(&world, "web-7", 1, "shop") && !may(&world, "never-joined", 1, "shop"));
@@ -248,7 +302,8 @@ fn agent_downloads_only_artifacts_of_pipelines_in_its_environments() {
 #[test]
 fn chain_breaks_after_an_event_that_was_changed_or_removed() {
     let mut world = World::new();
-    let mut events: Vec<_> = (1..=3).flat_map(|number| world.ok(create(number, ada())).events).collect();
+    let mut events: Vec<_> =
+        (1..=3).flat_map(|number| world.ok(create(number, ada())).events).collect();
     let (start, last) = (events[0].previous, events[2].seq);
     assert_eq!(follow_chain(start, &events), Ok(Cluster::load(&world.tables).unwrap().event_head));
     events[1].principal.name = "eve".into();
@@ -261,10 +316,16 @@ fn chain_breaks_after_an_event_that_was_changed_or_removed() {
 fn cache_downloads_only_for_connected_targets_of_its_region_that_proved_their_keys() {
     let (mut world, file) = World::with_fleet(2, FILE);
     let (release, own_key) = (world.release(1, &file), Digest::of(b"key"));
-    world.ok(FleetAction::Join { info: TargetInfo { peer: Some(PeerInfo { key: own_key, port: None }), ..info(1) } });
+    world.ok(FleetAction::Join {
+        info: TargetInfo { peer: Some(PeerInfo { key: own_key, port: None }), ..info(1) },
+    });
     let cache_in = |region: &str| {
         let labels = [(CACHE_LABEL.to_owned(), "true".to_owned())].into();
-        let target = agent_grant("cache").target.map(|target| TargetGrant { region: region.into(), labels, ..target });
+        let target = agent_grant("cache").target.map(|target| TargetGrant {
+            region: region.into(),
+            labels,
+            ..target
+        });
         Grant { target, ..agent_grant("cache") }
     };
     let may = |world: &World, cache: &Grant, proved: Digest| {

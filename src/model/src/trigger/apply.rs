@@ -22,12 +22,18 @@ const OPEN_PULL_REQUESTS_MAX: usize = 100;
 const FAILURE_BYTES_MAX: usize = 1000;
 const WORD_BYTES_MAX: usize = 255;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TriggerAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &TriggerAction,
+) -> Result<Subject, RuleError> {
     match action {
         TriggerAction::SetForge(forge) => set_forge(context, forge),
         TriggerAction::RemoveForge { name } => {
             let subject = Subject::Forge(name.clone());
-            let forge: Forge = context.tables.get(&key(name.as_str()))?.ok_or_else(|| Rejection::NotFound(subject.clone()))?;
+            let forge: Forge = context
+                .tables
+                .get(&key(name.as_str()))?
+                .ok_or_else(|| Rejection::NotFound(subject.clone()))?;
             context.tables.delete::<Forge>(&forge.key())?;
             context.event(subject.clone(), EventKind::ForgeRemoved);
             match_pipelines(context, &[&forge])?;
@@ -39,7 +45,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TriggerAct
             for pipeline in pipelines {
                 update(context, pipeline, |trigger| {
                     (trigger.requested, trigger.delivered_at) = (index, Some(at));
-                    let Some(named) = pull_request.filter(|_| trigger.settings.forks) else { return };
+                    let Some(named) = pull_request.filter(|_| trigger.settings.forks) else {
+                        return;
+                    };
                     let open = &mut trigger.open_pull_requests;
                     open.retain(|number| *number != named.number);
                     open.extend((named.is_open && named.is_of_fork).then_some(named.number));
@@ -48,15 +56,26 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TriggerAct
             }
             Ok(Subject::Cluster)
         }
-        TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after } => update(context, pipeline, |trigger| {
-            (trigger.default_ref, trigger.poll_failure) = (default_ref.clone(), None);
-            trigger.pull_requests_after = pull_requests_after.filter(|_| trigger.settings.forks);
-        }),
+        TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after } => {
+            update(context, pipeline, |trigger| {
+                (trigger.default_ref, trigger.poll_failure) = (default_ref.clone(), None);
+                trigger.pull_requests_after =
+                    pull_requests_after.filter(|_| trigger.settings.forks);
+            })
+        }
         TriggerAction::RecordPollFailure { pipeline, why } => {
-            if context.tables.get::<Trigger>(&key(pipeline.as_str()))?.is_some_and(|trigger| trigger.poll_failure.is_none()) {
-                context.event(Subject::Pipeline(pipeline.clone()), EventKind::PipelinePollFailed).why(why);
+            if context
+                .tables
+                .get::<Trigger>(&key(pipeline.as_str()))?
+                .is_some_and(|trigger| trigger.poll_failure.is_none())
+            {
+                context
+                    .event(Subject::Pipeline(pipeline.clone()), EventKind::PipelinePollFailed)
+                    .why(why);
             }
-            update(context, pipeline, |trigger| trigger.poll_failure = Some(cut(why, FAILURE_BYTES_MAX)))
+            update(context, pipeline, |trigger| {
+                trigger.poll_failure = Some(cut(why, FAILURE_BYTES_MAX))
+            })
         }
         TriggerAction::RecordStatuses { pipeline, done, failure } => {
             for status in done {
@@ -64,7 +83,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &TriggerAct
                     context.tables.delete::<PendingStatus>(&status.key())?;
                 }
             }
-            update(context, pipeline, |trigger| trigger.status_failure = failure.as_ref().map(|why| cut(why, FAILURE_BYTES_MAX)))
+            update(context, pipeline, |trigger| {
+                trigger.status_failure = failure.as_ref().map(|why| cut(why, FAILURE_BYTES_MAX))
+            })
         }
     }
 }
@@ -84,8 +105,13 @@ fn update<T: Tables>(
 fn set_forge<T: Tables>(context: &mut Context<'_, T>, forge: &Forge) -> Result<Subject, RuleError> {
     check_forge(forge)?;
     let before: Option<Forge> = context.tables.get(&forge.key())?;
-    if before.is_none() && context.tables.scan::<Forge>(&Scan::all(), FORGES_MAX)?.len() == FORGES_MAX {
-        return Err(invalid("name", format!("there are {FORGES_MAX} forges, which is the most; remove one")));
+    if before.is_none()
+        && context.tables.scan::<Forge>(&Scan::all(), FORGES_MAX)?.len() == FORGES_MAX
+    {
+        return Err(invalid(
+            "name",
+            format!("there are {FORGES_MAX} forges, which is the most; remove one"),
+        ));
     }
     let shown = |forge: Option<&Forge>| {
         [
@@ -110,16 +136,28 @@ fn text(value: Option<impl ToString>) -> String {
 }
 
 fn check_forge(forge: &Forge) -> Result<(), RuleError> {
-    let is_web =
-        |url: &String| url.parse::<Address>().is_ok_and(|url| matches!(url.transport(), Transport::Https | Transport::Http));
+    let is_web = |url: &String| {
+        url.parse::<Address>()
+            .is_ok_and(|url| matches!(url.transport(), Transport::Https | Transport::Http))
+    };
     for (what, url) in [("url", Some(&forge.url)), ("api_url", forge.api_url.as_ref())] {
         if !url.is_none_or(is_web) {
-            return Err(invalid(what, "write an address without credentials, such as `https://git.example`"));
+            return Err(invalid(
+                what,
+                "write an address without credentials, such as `https://git.example`",
+            ));
         }
     }
-    let is_part = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_alphanumeric() || "._-~".contains(c));
-    for (what, word, example) in [("owner", &forge.owner, "team"), ("ssh_host", &forge.ssh_host, "ssh.git.example")] {
-        if word.as_ref().is_some_and(|word| word.len() > WORD_BYTES_MAX || !word.split('/').all(is_part)) {
+    let is_part = |part: &str| {
+        !part.is_empty() && part.chars().all(|c| c.is_alphanumeric() || "._-~".contains(c))
+    };
+    for (what, word, example) in
+        [("owner", &forge.owner, "team"), ("ssh_host", &forge.ssh_host, "ssh.git.example")]
+    {
+        if word
+            .as_ref()
+            .is_some_and(|word| word.len() > WORD_BYTES_MAX || !word.split('/').all(is_part))
+        {
             return Err(invalid(what, format!("write a name such as `{example}`")));
         }
     }
@@ -130,7 +168,10 @@ fn check_forge(forge: &Forge) -> Result<(), RuleError> {
 }
 
 /// Finds the forge anew of each pipeline whose repository is at one of `changed`.
-fn match_pipelines<T: Tables>(context: &mut Context<'_, T>, changed: &[&Forge]) -> Result<(), TablesError> {
+fn match_pipelines<T: Tables>(
+    context: &mut Context<'_, T>,
+    changed: &[&Forge],
+) -> Result<(), TablesError> {
     let mut pipelines = Vec::new();
     context.tables.for_each(Scan::all(), |pipeline: Pipeline| {
         if matches!(&pipeline.source, Source::Remote(url) if changed.iter().any(|forge| forge.repository_at(url).is_some())) {
@@ -140,18 +181,33 @@ fn match_pipelines<T: Tables>(context: &mut Context<'_, T>, changed: &[&Forge]) 
     pipelines.iter().try_for_each(|pipeline| store(context, pipeline, |_| {}))
 }
 
-fn set<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName, settings: &TriggerSettings) -> Result<Subject, RuleError> {
+fn set<T: Tables>(
+    context: &mut Context<'_, T>,
+    name: &PipelineName,
+    settings: &TriggerSettings,
+) -> Result<Subject, RuleError> {
     let (pipeline, subject) = (context.pipeline(name)?, Subject::Pipeline(name.clone()));
     if matches!(pipeline.source, Source::Hosted(_)) {
-        return Err(invalid("pipeline", "its repository is hosted here, so it builds every push without a trigger"));
+        return Err(invalid(
+            "pipeline",
+            "its repository is hosted here, so it builds every push without a trigger",
+        ));
     }
     if settings.poll.is_some_and(|poll| !(POLL_MIN..=POLL_MAX).contains(&poll)) {
         return Err(invalid("poll", format!("it must be between {POLL_MIN} and {POLL_MAX}")));
     }
     let shown = |of: &TriggerSettings| {
-        [("poll", text(of.poll)), ("hook_secret", text(of.hook_secret.as_ref())), ("forks", of.forks.to_string())]
+        [
+            ("poll", text(of.poll)),
+            ("hook_secret", text(of.hook_secret.as_ref())),
+            ("forks", of.forks.to_string()),
+        ]
     };
-    let before = context.tables.get::<Trigger>(&pipeline.key())?.map(|trigger| trigger.settings).unwrap_or_default();
+    let before = context
+        .tables
+        .get::<Trigger>(&pipeline.key())?
+        .map(|trigger| trigger.settings)
+        .unwrap_or_default();
     if !settings.may_replace(&before, context.principal.role) {
         return Err(invalid("forks", "they are off, and only an admin turns them on"));
     }
@@ -166,8 +222,13 @@ fn set<T: Tables>(context: &mut Context<'_, T>, name: &PipelineName, settings: &
 }
 
 /// Gives a pipeline that is new, or has a new source, the trigger for it. Only the settings stay.
-pub(crate) fn follow_source<T: Tables>(context: &mut Context<'_, T>, pipeline: &Pipeline) -> Result<(), TablesError> {
-    let settings = take(context.tables, &pipeline.name)?.map(|(trigger, _)| trigger.settings).unwrap_or_default();
+pub(crate) fn follow_source<T: Tables>(
+    context: &mut Context<'_, T>,
+    pipeline: &Pipeline,
+) -> Result<(), TablesError> {
+    let settings = take(context.tables, &pipeline.name)?
+        .map(|(trigger, _)| trigger.settings)
+        .unwrap_or_default();
     store(context, pipeline, |trigger| trigger.settings = settings)
 }
 
@@ -177,11 +238,14 @@ pub(crate) fn hand_over<T: Tables>(
     name: &PipelineName,
     successor: Option<&PipelineName>,
 ) -> Result<(), TablesError> {
-    let (Some((trigger, statuses)), Some(to)) = (take(tables, name)?, successor) else { return Ok(()) };
+    let (Some((trigger, statuses)), Some(to)) = (take(tables, name)?, successor) else {
+        return Ok(());
+    };
     put(tables, &Trigger { pipeline: to.clone(), ..trigger }, statuses)
 }
 
-/// Stores the trigger of `pipeline` after `change`, with the narrowest forge that has its repository. Without forge and settings it has none.
+/// Stores the trigger of `pipeline` after `change`, with the narrowest forge that has its
+/// repository. Without forge and settings it has none.
 fn store<T: Tables>(
     context: &mut Context<'_, T>,
     pipeline: &Pipeline,
@@ -193,7 +257,9 @@ fn store<T: Tables>(
     change(&mut trigger);
     let forges: Vec<Forge> = context.tables.scan(&Scan::all(), FORGES_MAX)?;
     let found = forges.iter().filter_map(|forge| Some((forge, forge.repository_at(url)?)));
-    let found = found.max_by_key(|(forge, _)| (forge.url.trim_end_matches('/').len(), forge.owner.as_ref().map(String::len)));
+    let found = found.max_by_key(|(forge, _)| {
+        (forge.url.trim_end_matches('/').len(), forge.owner.as_ref().map(String::len))
+    });
     if found.as_ref().is_none_or(|(forge, _)| forge.token_secret.is_none()) {
         (statuses, trigger.status_failure) = (Vec::new(), None);
     }
@@ -205,17 +271,29 @@ fn store<T: Tables>(
     put(context.tables, &trigger, statuses)
 }
 
-fn put<T: Tables>(tables: &mut T, trigger: &Trigger, statuses: Vec<PendingStatus>) -> Result<(), TablesError> {
+fn put<T: Tables>(
+    tables: &mut T,
+    trigger: &Trigger,
+    statuses: Vec<PendingStatus>,
+) -> Result<(), TablesError> {
     trigger.by_repository().iter().try_for_each(|entry| tables.put(entry))?;
-    statuses.into_iter().try_for_each(|status| tables.put(&PendingStatus { pipeline: trigger.pipeline.clone(), ..status }))?;
+    statuses.into_iter().try_for_each(|status| {
+        tables.put(&PendingStatus { pipeline: trigger.pipeline.clone(), ..status })
+    })?;
     tables.put(trigger)
 }
 
 /// Deletes a trigger with its statuses, which are at most those of a day, and returns them.
-fn take<T: Tables>(tables: &mut T, name: &PipelineName) -> Result<Option<(Trigger, Vec<PendingStatus>)>, TablesError> {
+fn take<T: Tables>(
+    tables: &mut T,
+    name: &PipelineName,
+) -> Result<Option<(Trigger, Vec<PendingStatus>)>, TablesError> {
     let Some(trigger) = tables.get::<Trigger>(&key(name.as_str()))? else { return Ok(None) };
     tables.delete::<Trigger>(&trigger.key())?;
-    trigger.by_repository().iter().try_for_each(|entry| tables.delete::<TriggerByRepository>(&entry.key()))?;
+    trigger
+        .by_repository()
+        .iter()
+        .try_for_each(|entry| tables.delete::<TriggerByRepository>(&entry.key()))?;
     let mut statuses = Vec::new();
     tables.for_each(Scan::prefix(trigger.key()), |status: PendingStatus| statuses.push(status))?;
     statuses.iter().try_for_each(|status| tables.delete::<PendingStatus>(&status.key()))?;

@@ -1,5 +1,5 @@
-//! Reads the payloads of the forges' webhooks. Lenient, since forges add fields and disable hooks that fail: what is not understood of a
-//! push is left for git to say. Knows nothing of signatures.
+//! Reads the payloads of the forges' webhooks. Lenient, since forges add fields and disable hooks
+//! that fail: what is not understood of a push is left for git to say. Knows nothing of signatures.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -14,7 +14,8 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-/// The largest payload that is parsed whole, which can take thirty times its size. Of a larger one only [`Names`] are read.
+/// The largest payload that is parsed whole, which can take thirty times its size. Of a larger one
+/// only [`Names`] are read.
 const TREE_BYTES_MAX: usize = 1 << 20;
 /// A push of more refs counts as one of unknown refs.
 const REFS_MAX: usize = 100;
@@ -51,20 +52,30 @@ pub struct PushedRef {
 }
 
 impl ForgeEvent {
-    /// Whether the pipeline of `trigger` may have something to consider after it. Tags are built only on request, as in hosted repositories.
+    /// Whether the pipeline of `trigger` may have something to consider after it. Tags are built
+    /// only on request, as in hosted repositories.
     ///
     /// # Errors
     /// When state cannot be read.
-    pub fn is_news<T: ReadTables>(&self, tables: &T, trigger: &Trigger) -> Result<bool, TablesError> {
+    pub fn is_news<T: ReadTables>(
+        &self,
+        tables: &T,
+        trigger: &Trigger,
+    ) -> Result<bool, TablesError> {
         let refs = match self {
             Self::Ignored => return Ok(false),
             Self::Ping => return Ok(true),
-            Self::PullRequest(pull_request) => return Ok(trigger.settings.forks || !pull_request.is_of_fork),
+            Self::PullRequest(pull_request) => {
+                return Ok(trigger.settings.forks || !pull_request.is_of_fork);
+            }
             Self::Push(refs) => refs,
         };
         for pushed in refs.iter().filter(|pushed| pushed.git_ref.starts_with("refs/heads/")) {
-            let considered: Option<ConsideredRef> = tables.get(&considered_key(&trigger.pipeline, &pushed.git_ref))?;
-            if considered.map_or(!pushed.is_deleted, |considered| pushed.commit != Some(considered.commit)) {
+            let considered: Option<ConsideredRef> =
+                tables.get(&considered_key(&trigger.pipeline, &pushed.git_ref))?;
+            if considered
+                .map_or(!pushed.is_deleted, |considered| pushed.commit != Some(considered.commit))
+            {
                 return Ok(true);
             }
         }
@@ -77,7 +88,9 @@ pub fn event_headers(provider: Provider) -> &'static [&'static str] {
     match provider {
         Provider::Github => &["x-github-event"],
         Provider::Gitlab => &["x-gitlab-event"],
-        Provider::Gitea | Provider::Forgejo | Provider::Gogs => &["x-forgejo-event", "x-gitea-event", "x-gogs-event"],
+        Provider::Gitea | Provider::Forgejo | Provider::Gogs => {
+            &["x-forgejo-event", "x-gitea-event", "x-gogs-event"]
+        }
         Provider::BitbucketCloud | Provider::BitbucketDc => &["x-event-key"],
     }
 }
@@ -103,11 +116,18 @@ pub fn parse(provider: Provider, event: &str, payload: &[u8]) -> Option<Delivery
         _ => serde_json::to_value(serde_json::from_slice::<Names>(payload).ok()?).ok()?,
     };
     let (repository, event) = match provider {
-        Provider::Gitlab => (text(&body["project"]["path_with_namespace"]).to_owned(), gitlab(&body)),
-        Provider::BitbucketCloud => (text(&body["repository"]["full_name"]).to_owned(), bitbucket_cloud(event, &body)),
+        Provider::Gitlab => {
+            (text(&body["project"]["path_with_namespace"]).to_owned(), gitlab(&body))
+        }
+        Provider::BitbucketCloud => {
+            (text(&body["repository"]["full_name"]).to_owned(), bitbucket_cloud(event, &body))
+        }
         Provider::BitbucketDc => {
-            let repository = either(&body["pullRequest"]["toRef"]["repository"], &body["repository"]);
-            let name = repository["slug"].as_str().map(|slug| format!("{}/{slug}", text(&repository["project"]["key"])));
+            let repository =
+                either(&body["pullRequest"]["toRef"]["repository"], &body["repository"]);
+            let name = repository["slug"]
+                .as_str()
+                .map(|slug| format!("{}/{slug}", text(&repository["project"]["key"])));
             (name.unwrap_or_default(), bitbucket_dc(event, &body))
         }
         Provider::Github | Provider::Gitea | Provider::Forgejo | Provider::Gogs => {
@@ -125,15 +145,33 @@ fn github(event: &str, body: &Value) -> ForgeEvent {
         "push" => {
             // `after` of an annotated tag is the tag itself.
             let is_tag = text(&body["ref"]).starts_with("refs/tags/");
-            let commit = if is_tag { either(&body["head_commit"]["id"], &body["after"]) } else { &body["after"] };
-            push([pushed("", &body["ref"], commit, body["deleted"] == true || is_zero(&body["after"]))])
+            let commit = if is_tag {
+                either(&body["head_commit"]["id"], &body["after"])
+            } else {
+                &body["after"]
+            };
+            push([pushed(
+                "",
+                &body["ref"],
+                commit,
+                body["deleted"] == true || is_zero(&body["after"]),
+            )])
         }
-        "create" | "delete" => push([pushed(text(&body["ref_type"]), &body["ref"], &body["sha"], event == "delete")]),
+        "create" | "delete" => {
+            push([pushed(text(&body["ref_type"]), &body["ref"], &body["sha"], event == "delete")])
+        }
         "pull_request" | "pull_request_sync" => {
             let of = &body["pull_request"];
-            let (from, to) = (either(&of["head"]["repo"], &of["head_repo"]), either(&of["base"]["repo"], &of["base_repo"]));
+            let (from, to) = (
+                either(&of["head"]["repo"], &of["head_repo"]),
+                either(&of["base"]["repo"], &of["base_repo"]),
+            );
             // Whoever may read can open one by pushing to `refs/for/`. It has no branch.
-            let from = if text(&of["head"]["ref"]).starts_with("refs/pull/") { &Value::Null } else { &from["id"] };
+            let from = if text(&of["head"]["ref"]).starts_with("refs/pull/") {
+                &Value::Null
+            } else {
+                &from["id"]
+            };
             pull_request(
                 either(&of["number"], &body["number"]),
                 of["state"] == "open" && body["action"] != "closed",
@@ -147,7 +185,9 @@ fn github(event: &str, body: &Value) -> ForgeEvent {
 
 /// By the body, since the hook of a whole instance has one header for all events.
 fn gitlab(body: &Value) -> ForgeEvent {
-    let moved = |of: &Value| pushed("", &of["ref"], either(&of["checkout_sha"], &of["after"]), is_zero(&of["after"]));
+    let moved = |of: &Value| {
+        pushed("", &of["ref"], either(&of["checkout_sha"], &of["after"]), is_zero(&of["after"]))
+    };
     match text(either(&body["object_kind"], &body["event_name"])) {
         "push" | "tag_push" => push([moved(body)]),
         "repository_update" => push(items(&body["changes"]).map(moved)),
@@ -166,9 +206,14 @@ fn bitbucket_cloud(event: &str, body: &Value) -> ForgeEvent {
             let of = either(&change["new"], &change["old"]);
             pushed(text(&of["type"]), &of["name"], &of["target"]["hash"], change["new"].is_null())
         })),
-        "pullrequest:created" | "pullrequest:updated" | "pullrequest:push" | "pullrequest:fulfilled" | "pullrequest:rejected" => {
+        "pullrequest:created"
+        | "pullrequest:updated"
+        | "pullrequest:push"
+        | "pullrequest:fulfilled"
+        | "pullrequest:rejected" => {
             let of = &body["pullrequest"];
-            let [from, to] = ["source", "destination"].map(|side| &of[side]["repository"]["full_name"]);
+            let [from, to] =
+                ["source", "destination"].map(|side| &of[side]["repository"]["full_name"]);
             pull_request(&of["id"], of["state"] == "OPEN", from, to)
         }
         _ => ForgeEvent::Ignored,
@@ -178,9 +223,16 @@ fn bitbucket_cloud(event: &str, body: &Value) -> ForgeEvent {
 fn bitbucket_dc(event: &str, body: &Value) -> ForgeEvent {
     match event {
         "diagnostics:ping" => ForgeEvent::Ping,
-        "repo:refs_changed" | "mirror:repo_synchronized" => push(items(&body["changes"]).map(|change| {
-            pushed("", either(&change["ref"]["id"], &change["refId"]), &change["toHash"], change["type"] == "DELETE")
-        })),
+        "repo:refs_changed" | "mirror:repo_synchronized" => {
+            push(items(&body["changes"]).map(|change| {
+                pushed(
+                    "",
+                    either(&change["ref"]["id"], &change["refId"]),
+                    &change["toHash"],
+                    change["type"] == "DELETE",
+                )
+            }))
+        }
         "pr:opened"
         | "pr:from_ref_updated"
         | "pr:to_ref_updated"
@@ -214,7 +266,11 @@ fn pushed(kind: &str, name: &Value, commit: &Value, is_deleted: bool) -> Option<
 
 fn pull_request(number: &Value, is_open: bool, from: &Value, to: &Value) -> ForgeEvent {
     let Some(number) = number.as_u64() else { return ForgeEvent::Push(Vec::new()) };
-    ForgeEvent::PullRequest(PullRequest { number, is_open, is_of_fork: from.is_null() || from != to })
+    ForgeEvent::PullRequest(PullRequest {
+        number,
+        is_open,
+        is_of_fork: from.is_null() || from != to,
+    })
 }
 
 fn is_zero(id: &Value) -> bool {

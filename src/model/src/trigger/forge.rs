@@ -1,4 +1,5 @@
-//! Forges that admins have registered, and the repositories at them. Knows nothing of their payloads.
+//! Forges that admins have registered, and the repositories at them. Knows nothing of their
+//! payloads.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,8 +27,15 @@ pub enum Provider {
 
 impl Provider {
     /// All providers that are understood.
-    pub const ALL: [Self; 7] =
-        [Self::Github, Self::Gitlab, Self::Gitea, Self::Forgejo, Self::Gogs, Self::BitbucketCloud, Self::BitbucketDc];
+    pub const ALL: [Self; 7] = [
+        Self::Github,
+        Self::Gitlab,
+        Self::Gitea,
+        Self::Forgejo,
+        Self::Gogs,
+        Self::BitbucketCloud,
+        Self::BitbucketDc,
+    ];
 
     /// The stable name, as the paths of hooks have it.
     pub const fn name(self) -> &'static str {
@@ -43,7 +51,8 @@ impl Provider {
     }
 }
 
-/// A forge, or the part of one that belongs to an owner. Pipelines of its repositories follow their pushes.
+/// A forge, or the part of one that belongs to an owner. Pipelines of its repositories follow their
+/// pushes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forge {
     pub name: ForgeName,
@@ -63,14 +72,20 @@ pub struct Forge {
 }
 
 impl Forge {
-    /// The full name of the repository at `source` in lower case, such as `team/shop`. None if it is not at this forge.
+    /// The full name of the repository at `source` in lower case, such as `team/shop`. None if it
+    /// is not at this forge.
     pub(crate) fn repository_at(&self, source: &str) -> Option<String> {
-        let (source, root): (Address, Address) = (source.to_lowercase().parse().ok()?, self.url.to_lowercase().parse().ok()?);
+        let (source, root): (Address, Address) =
+            (source.to_lowercase().parse().ok()?, self.url.to_lowercase().parse().ok()?);
         let path = if source.transport() == Transport::Ssh {
             let ((host, path), (own, _)) = (source.host_and_path(), root.host_and_path());
             host.eq_ignore_ascii_case(self.ssh_host.as_deref().unwrap_or(own)).then_some(path)?
         } else {
-            let path = source.as_str().strip_prefix(root.as_str()).filter(|_| source.is_below(&root))?.trim_start_matches('/');
+            let path = source
+                .as_str()
+                .strip_prefix(root.as_str())
+                .filter(|_| source.is_below(&root))?
+                .trim_start_matches('/');
             if self.provider == Provider::BitbucketDc { path.strip_prefix("scm/")? } else { path }
         };
         let path = path.trim_matches('/');
@@ -79,7 +94,10 @@ impl Forge {
         let parts: Vec<&str> = name.split('/').collect();
         let is_name = (parts.len() == 2 || (parts.len() > 2 && self.provider == Provider::Gitlab))
             && parts.iter().all(|part| !matches!(*part, "" | "." | ".."));
-        let is_owned = self.owner.as_ref().is_none_or(|owner| name.starts_with(&format!("{}/", owner.to_lowercase())));
+        let is_owned = self
+            .owner
+            .as_ref()
+            .is_none_or(|owner| name.starts_with(&format!("{}/", owner.to_lowercase())));
         (is_name && is_owned).then(|| name.to_owned())
     }
 
@@ -88,7 +106,9 @@ impl Forge {
         let url = self.url.trim_end_matches('/');
         match (&self.api_url, self.provider) {
             (Some(given), _) => given.trim_end_matches('/').to_owned(),
-            (_, Provider::Github) if url == "https://github.com" => "https://api.github.com".to_owned(),
+            (_, Provider::Github) if url == "https://github.com" => {
+                "https://api.github.com".to_owned()
+            }
             (_, Provider::Github) => format!("{url}/api/v3"),
             (_, Provider::Gitlab) => format!("{url}/api/v4"),
             (_, Provider::Gitea | Provider::Forgejo | Provider::Gogs) => format!("{url}/api/v1"),

@@ -1,4 +1,5 @@
-//! Decides which secrets may sign a delivery to a hook, and which pipelines it then concerns. Knows nothing of HTTP or signatures.
+//! Decides which secrets may sign a delivery to a hook, and which pipelines it then concerns. Knows
+//! nothing of HTTP or signatures.
 
 use serde::Deserialize;
 
@@ -28,16 +29,26 @@ pub enum Reach {
     Pipeline(PipelineName),
 }
 
-/// The secrets with which a delivery to `hook` may be signed. A pipeline without one of its own has that of its forge.
+/// The secrets with which a delivery to `hook` may be signed. A pipeline without one of its own has
+/// that of its forge.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn secrets_of(tables: &impl ReadTables, hook: &Hook) -> Result<Vec<(Reach, SecretName, Purpose)>, TablesError> {
+pub fn secrets_of(
+    tables: &impl ReadTables,
+    hook: &Hook,
+) -> Result<Vec<(Reach, SecretName, Purpose)>, TablesError> {
     let mut forges: Vec<Forge> = tables.scan(&Scan::all(), FORGES_MAX)?;
     if let Some(pipeline) = &hook.pipeline {
-        let Some(trigger) = tables.get::<Trigger>(&key(pipeline.as_str()))? else { return Ok(Vec::new()) };
+        let Some(trigger) = tables.get::<Trigger>(&key(pipeline.as_str()))? else {
+            return Ok(Vec::new());
+        };
         if let Some(secret) = trigger.settings.hook_secret {
-            return Ok(vec![(Reach::Pipeline(pipeline.clone()), secret, Purpose::Webhook { pipeline: pipeline.clone() })]);
+            return Ok(vec![(
+                Reach::Pipeline(pipeline.clone()),
+                secret,
+                Purpose::Webhook { pipeline: pipeline.clone() },
+            )]);
         }
         forges.retain(|forge| trigger.forge.as_ref().is_some_and(|(name, _)| *name == forge.name));
     }
@@ -48,21 +59,31 @@ pub fn secrets_of(tables: &impl ReadTables, hook: &Hook) -> Result<Vec<(Reach, S
             Purpose::Administration,
         ))
     };
-    Ok(forges.into_iter().filter(|forge| forge.provider == hook.provider).filter_map(secret).collect())
+    Ok(forges
+        .into_iter()
+        .filter(|forge| forge.provider == hook.provider)
+        .filter_map(secret)
+        .collect())
 }
 
 /// The pipelines within `reaches` to which `delivery` is news.
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn concerned(tables: &impl ReadTables, reaches: Vec<Reach>, delivery: &Delivery) -> Result<Vec<PipelineName>, TablesError> {
+pub fn concerned(
+    tables: &impl ReadTables,
+    reaches: Vec<Reach>,
+    delivery: &Delivery,
+) -> Result<Vec<PipelineName>, TablesError> {
     let (mut reached, mut concerned) = (Vec::new(), Vec::new());
     for reach in reaches {
         match (reach, &delivery.repository) {
             (Reach::Pipeline(name), _) => reached.push(name),
             (Reach::Forge(forge), Some(repository)) => {
                 let of_repository = Scan::prefix(key(forge.as_str()).then(repository.as_str()));
-                tables.for_each(of_repository, |entry: TriggerByRepository| reached.push(entry.pipeline))?;
+                tables.for_each(of_repository, |entry: TriggerByRepository| {
+                    reached.push(entry.pipeline)
+                })?;
             }
             (Reach::Forge(_), None) => {}
         }
@@ -93,18 +114,24 @@ mod tests {
 
     fn secret_names(world: &World, provider: Provider) -> Vec<String> {
         let hook = Hook { provider, pipeline: Some(name("shop")) };
-        secrets_of(&world.tables, &hook).unwrap().iter().map(|(_, secret, _)| secret.to_string()).collect()
+        secrets_of(&world.tables, &hook)
+            .unwrap()
+            .iter()
+            .map(|(_, secret, _)| secret.to_string())
+            .collect()
     }
 
     #[test]
     fn hook_of_a_pipeline_has_the_secret_of_its_forge_only_without_one_of_its_own() {
         let (mut world, _) = World::with_fleet(0, FILE);
         at_forge(&mut world);
-        let hub = Forge { hook_secret: Some(name("shared")), ..forge(Provider::Github, "https://hub") };
+        let hub =
+            Forge { hook_secret: Some(name("shared")), ..forge(Provider::Github, "https://hub") };
         world.ok(TriggerAction::SetForge(hub.into()));
         assert_eq!(secret_names(&world, Provider::Github), ["shared"]);
         assert!(secret_names(&world, Provider::Gitlab).is_empty());
-        let settings = TriggerSettings { hook_secret: Some(name("own")), ..TriggerSettings::default() };
+        let settings =
+            TriggerSettings { hook_secret: Some(name("own")), ..TriggerSettings::default() };
         world.ok(TriggerAction::Set { pipeline: name("shop"), settings });
         assert_eq!(secret_names(&world, Provider::Github), ["own"]);
     }
@@ -127,9 +154,15 @@ mod tests {
             concerned(&world.tables, vec![Reach::Forge(name(sender))], &delivery).unwrap().len()
         };
         let push = |git_ref: &str, to: Option<u8>| {
-            ForgeEvent::Push(vec![PushedRef { git_ref: git_ref.to_owned(), commit: to.map(commit), is_deleted: to.is_none() }])
+            ForgeEvent::Push(vec![PushedRef {
+                git_ref: git_ref.to_owned(),
+                commit: to.map(commit),
+                is_deleted: to.is_none(),
+            }])
         };
-        let pull_request = |is_of_fork| ForgeEvent::PullRequest(PullRequest { number: 1, is_open: true, is_of_fork });
+        let pull_request = |is_of_fork| {
+            ForgeEvent::PullRequest(PullRequest { number: 1, is_open: true, is_of_fork })
+        };
         for (event, expected) in [
             (ForgeEvent::Ping, 1),
             (ForgeEvent::Ignored, 0),
@@ -145,6 +178,12 @@ mod tests {
         ] {
             assert_eq!(count("hub", "team/shop", event.clone()), expected, "{event:?}");
         }
-        assert_eq!((count("other", "team/shop", ForgeEvent::Ping), count("hub", "team/blog", ForgeEvent::Ping)), (0, 0));
+        assert_eq!(
+            (
+                count("other", "team/shop", ForgeEvent::Ping),
+                count("hub", "team/blog", ForgeEvent::Ping)
+            ),
+            (0, 0)
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Triggers of pipelines whose repository is elsewhere. A delivery of a forge only says that it is time to ask git, so one that is lost,
-//! late or repeated builds nothing wrong. Knows nothing of HTTP and signatures.
+//! Triggers of pipelines whose repository is elsewhere. A delivery of a forge only says that it is
+//! time to ask git, so one that is lost, late or repeated builds nothing wrong. Knows nothing of
+//! HTTP and signatures.
 
 mod action;
 pub(crate) mod apply;

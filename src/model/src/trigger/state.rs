@@ -15,10 +15,12 @@ use crate::{
 /// Forges do not repeat a delivery that was lost.
 const POLL_DEFAULT: Millis = Millis::from_secs(600);
 
-/// Listings count as requested for so long after a delivery: the leader that got it may have been another.
+/// Listings count as requested for so long after a delivery: the leader that got it may have been
+/// another.
 const DELIVERY_COUNTS_FOR: Millis = Millis::from_secs(60);
 
-/// The settings of a pipeline's trigger. With any of them set, it follows its repository even if that is at no registered forge.
+/// The settings of a pipeline's trigger. With any of them set, it follows its repository even if
+/// that is at no registered forge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerSettings {
     /// Time between two comparisons with the repository.
@@ -30,13 +32,15 @@ pub struct TriggerSettings {
 }
 
 impl TriggerSettings {
-    /// Whether `role` may put these settings in the place of `before`. Only an admin turns on forks.
+    /// Whether `role` may put these settings in the place of `before`. Only an admin turns on
+    /// forks.
     pub fn may_replace(&self, before: &Self, role: Role) -> bool {
         !self.forks || before.forks || role.allows(Role::Admin)
     }
 }
 
-/// A pull request after any action on it. Its state counts, not the action, of which each forge has its own list.
+/// A pull request after any action on it. Its state counts, not the action, of which each forge has
+/// its own list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullRequest {
     pub number: u64,
@@ -45,20 +49,23 @@ pub struct PullRequest {
     pub is_of_fork: bool,
 }
 
-/// A pipeline that follows its repository: by its own settings, or because the repository is at a registered forge.
+/// A pipeline that follows its repository: by its own settings, or because the repository is at a
+/// registered forge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trigger {
     pub pipeline: PipelineName,
     pub settings: TriggerSettings,
     /// Its forge, and the repository's full name there.
     pub forge: Option<(ForgeName, String)>,
-    /// Log index of the last delivery or change of settings. Refs that were listed before it are listed again.
+    /// Log index of the last delivery or change of settings. Refs that were listed before it are
+    /// listed again.
     pub requested: u64,
     /// Time of the last delivery that had news.
     pub delivered_at: Option<Timestamp>,
     /// The branch that the repository's `HEAD` names.
     pub default_ref: Option<String>,
-    /// The highest pull request when `forks` began to hold. Those up to it are built only once a delivery names them.
+    /// The highest pull request when `forks` began to hold. Those up to it are built only once a
+    /// delivery names them.
     pub pull_requests_after: Option<u64>,
     /// Pull requests of forks that deliveries called open, the latest last.
     pub open_pull_requests: Vec<u64>,
@@ -90,14 +97,20 @@ impl Trigger {
         self.settings.poll.unwrap_or(POLL_DEFAULT)
     }
 
-    /// Whether somebody waits for the next listing, which then goes before polls. `served` is [`Self::requested`] as of the last one.
+    /// Whether somebody waits for the next listing, which then goes before polls. `served` is
+    /// [`Self::requested`] as of the last one.
     pub fn is_listing_urgent(&self, served: u64, now: Timestamp) -> bool {
-        self.requested != served || self.delivered_at.is_some_and(|at| now.since(at) < DELIVERY_COUNTS_FOR)
+        self.requested != served
+            || self.delivered_at.is_some_and(|at| now.since(at) < DELIVERY_COUNTS_FOR)
     }
 
     /// Its entry in the index, if it has a forge.
     pub(crate) fn by_repository(&self) -> Option<TriggerByRepository> {
-        self.forge.clone().map(|(forge, repository)| TriggerByRepository { forge, repository, pipeline: self.pipeline.clone() })
+        self.forge.clone().map(|(forge, repository)| TriggerByRepository {
+            forge,
+            repository,
+            pipeline: self.pipeline.clone(),
+        })
     }
 }
 
@@ -138,9 +151,16 @@ mod tests {
 
     #[test]
     fn listing_is_urgent_after_a_request_and_for_a_minute_after_a_delivery() {
-        let polled = Trigger { requested: 7, ..Trigger::new(name("shop"), TriggerSettings::default()) };
-        assert_eq!([6, 7].map(|served| polled.is_listing_urgent(served, Timestamp(0))), [true, false]);
+        let polled =
+            Trigger { requested: 7, ..Trigger::new(name("shop"), TriggerSettings::default()) };
+        assert_eq!(
+            [6, 7].map(|served| polled.is_listing_urgent(served, Timestamp(0))),
+            [true, false]
+        );
         let delivered = Trigger { delivered_at: Some(Timestamp(1000)), ..polled };
-        assert_eq!([60_999, 61_000].map(|now| delivered.is_listing_urgent(7, Timestamp(now))), [true, false]);
+        assert_eq!(
+            [60_999, 61_000].map(|now| delivered.is_listing_urgent(7, Timestamp(now))),
+            [true, false]
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Commit statuses that are still to be sent to forges. The command that changes a build queues them, so that none is lost. Knows nothing of
-//! how they travel.
+//! Commit statuses that are still to be sent to forges. The command that changes a build queues
+//! them, so that none is lost. Knows nothing of how they travel.
 
 use std::sync::Arc;
 
@@ -97,25 +97,54 @@ pub trait StatusSender: Send + Sync {
 ///
 /// # Errors
 /// When state cannot be read.
-pub fn destination<T: ReadTables>(tables: &T, pipeline: &PipelineName) -> Result<Option<(Forge, String)>, TablesError> {
+pub fn destination<T: ReadTables>(
+    tables: &T,
+    pipeline: &PipelineName,
+) -> Result<Option<(Forge, String)>, TablesError> {
     let trigger: Option<Trigger> = tables.get(&key(pipeline.as_str()))?;
-    let Some((name, repository)) = trigger.and_then(|trigger| trigger.forge) else { return Ok(None) };
-    Ok(tables.get::<Forge>(&key(name.as_str()))?.filter(|forge| forge.token_secret.is_some()).map(|forge| (forge, repository)))
+    let Some((name, repository)) = trigger.and_then(|trigger| trigger.forge) else {
+        return Ok(None);
+    };
+    Ok(tables
+        .get::<Forge>(&key(name.as_str()))?
+        .filter(|forge| forge.token_secret.is_some())
+        .map(|forge| (forge, repository)))
 }
 
 /// Queues the status of a build that changed. An import has none: nothing tested its commit here.
-pub(crate) fn queue<T: Tables>(tables: &mut T, before: Option<&Build>, build: &Build, at: Timestamp) -> Result<(), TablesError> {
-    let is_news = before.is_none_or(|before| CommitState::from(before.state) != CommitState::from(build.state));
-    if !is_news || !matches!(build.cause, Cause::Push | Cause::Manual) || destination(tables, &build.pipeline)?.is_none() {
-        return Ok(());
-    }
-    // An older build may end after the one that took its place. An import sends no status, so the older one must end its own.
-    let newest: Option<BuildByCommit> = tables.get(&BuildByCommit::key_of(&build.pipeline, &build.commit, &build.git_ref))?;
-    if let Some(newest) = newest.filter(|newest| newest.build != build.id)
-        && tables.get::<Build>(&key(newest.build.0))?.is_none_or(|newest| newest.cause != Cause::Import)
+pub(crate) fn queue<T: Tables>(
+    tables: &mut T,
+    before: Option<&Build>,
+    build: &Build,
+    at: Timestamp,
+) -> Result<(), TablesError> {
+    let is_news = before
+        .is_none_or(|before| CommitState::from(before.state) != CommitState::from(build.state));
+    if !is_news
+        || !matches!(build.cause, Cause::Push | Cause::Manual)
+        || destination(tables, &build.pipeline)?.is_none()
     {
         return Ok(());
     }
-    let (pipeline, commit, git_ref) = (build.pipeline.clone(), build.commit.clone(), build.git_ref.clone());
-    tables.put(&PendingStatus { pipeline, commit, git_ref, build: build.id, state: build.state, at })
+    // An older build may end after the one that took its place. An import sends no status, so the
+    // older one must end its own.
+    let newest: Option<BuildByCommit> =
+        tables.get(&BuildByCommit::key_of(&build.pipeline, &build.commit, &build.git_ref))?;
+    if let Some(newest) = newest.filter(|newest| newest.build != build.id)
+        && tables
+            .get::<Build>(&key(newest.build.0))?
+            .is_none_or(|newest| newest.cause != Cause::Import)
+    {
+        return Ok(());
+    }
+    let (pipeline, commit, git_ref) =
+        (build.pipeline.clone(), build.commit.clone(), build.git_ref.clone());
+    tables.put(&PendingStatus {
+        pipeline,
+        commit,
+        git_ref,
+        build: build.id,
+        state: build.state,
+        at,
+    })
 }

@@ -16,7 +16,12 @@ use crate::{
 pub struct AnyStatus;
 
 impl StatusSender for AnyStatus {
-    fn send<'s>(&'s self, _: &'s Forge, _: &'s str, _: &'s PendingStatus) -> BoxFuture<'s, Result<(), StatusFailure>> {
+    fn send<'s>(
+        &'s self,
+        _: &'s Forge,
+        _: &'s str,
+        _: &'s PendingStatus,
+    ) -> BoxFuture<'s, Result<(), StatusFailure>> {
         Box::pin(futures::future::ok(()))
     }
 }
@@ -39,6 +44,9 @@ pub fn forge(provider: Provider, url: &str) -> Forge {
 /// Moves the pipeline `shop` to the forge `hub`.
 pub fn at_forge(world: &mut World) {
     world.ok(TriggerAction::SetForge(forge(Provider::Github, "https://hub").into()));
-    let edit = PipelineEdit { source: Some(Source::Remote("git@hub:Team/shop.git".into())), ..PipelineEdit::default() };
+    let edit = PipelineEdit {
+        source: Some(Source::Remote("git@hub:Team/shop.git".into())),
+        ..PipelineEdit::default()
+    };
     world.ok(PipelineAction::Edit { name: name("shop"), edit });
 }

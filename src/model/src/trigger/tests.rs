@@ -29,11 +29,17 @@ fn all<R: Record>(world: &World) -> Vec<R> {
 }
 
 fn set_forks(forks: bool) -> TriggerAction {
-    TriggerAction::Set { pipeline: name("shop"), settings: TriggerSettings { forks, ..Default::default() } }
+    TriggerAction::Set {
+        pipeline: name("shop"),
+        settings: TriggerSettings { forks, ..Default::default() },
+    }
 }
 
 fn set_forks_as_admin(world: &mut World, forks: bool) {
-    let command = Command { principal: Principal::new(Role::Admin, "grace"), ..world.command(set_forks(forks)) };
+    let command = Command {
+        principal: Principal::new(Role::Admin, "grace"),
+        ..world.command(set_forks(forks))
+    };
     world.propose(command).unwrap();
 }
 
@@ -53,10 +59,13 @@ fn poll_is_set_within_its_bounds_and_events_show_the_change() {
         let settings = TriggerSettings { poll: Some(Millis(millis)), ..Default::default() };
         TriggerAction::Set { pipeline: name("shop"), settings }
     };
-    for (bound, beyond, from, to) in [(5000, 4999, "none", "5s"), (86_400_000, 86_400_001, "5s", "1d")] {
+    for (bound, beyond, from, to) in
+        [(5000, 4999, "none", "5s"), (86_400_000, 86_400_001, "5s", "1d")]
+    {
         assert_eq!(world.refused(set_poll(beyond)), "invalid");
         let events = world.ok(set_poll(bound)).events;
-        let changes = Vec::from_iter(events.iter().map(|event| (event.from.as_deref(), event.to.as_deref())));
+        let changes =
+            Vec::from_iter(events.iter().map(|event| (event.from.as_deref(), event.to.as_deref())));
         assert_eq!(changes, [(Some(from), Some(to))]);
     }
 }
@@ -110,28 +119,60 @@ fn forge_with_a_malformed_or_too_long_owner_is_refused() {
 #[test]
 fn repository_is_found_by_any_of_its_addresses_and_by_nothing_that_leads_elsewhere_in_the_api() {
     let hub = forge(Provider::Github, "https://hub/git/");
-    for source in ["https://HUB/git/A/x.git", "https://hub/git/a/x/", "git@hub:a/x.git", "ssh://git@hub:2222/a/x"] {
+    for source in [
+        "https://HUB/git/A/x.git",
+        "https://hub/git/a/x/",
+        "git@hub:a/x.git",
+        "ssh://git@hub:2222/a/x",
+    ] {
         assert_eq!(hub.repository_at(source).as_deref(), Some("a/x"), "{source}");
     }
-    for source in ["https://hub/gita/x", "https://hub:1/git/a/x", "hub.evil:a/x", "hub:a/x/keys", "hub:a/...git", "hub:a", "/a/x"]
-    {
+    for source in [
+        "https://hub/gita/x",
+        "https://hub:1/git/a/x",
+        "hub.evil:a/x",
+        "hub:a/x/keys",
+        "hub:a/...git",
+        "hub:a",
+        "/a/x",
+    ] {
         assert_eq!(hub.repository_at(source), None, "{source}");
     }
-    assert_eq!(forge(Provider::Gitlab, "https://h").repository_at("https://h/a/b/x").unwrap(), "a/b/x");
-    assert_eq!(forge(Provider::BitbucketDc, "https://h").repository_at("https://h/scm/A/x.git").unwrap(), "a/x");
+    assert_eq!(
+        forge(Provider::Gitlab, "https://h").repository_at("https://h/a/b/x").unwrap(),
+        "a/b/x"
+    );
+    assert_eq!(
+        forge(Provider::BitbucketDc, "https://h").repository_at("https://h/scm/A/x.git").unwrap(),
+        "a/x"
+    );
     assert_eq!(forge(Provider::Github, "https://github.com/").api(), "https://api.github.com");
-    assert_eq!(hub.api(), "https://hub/git/api/v3", "the token of another host never goes to github.com");
-    assert_eq!(forge(Provider::BitbucketCloud, "https://bitbucket.org").api(), "https://api.bitbucket.org/2.0");
+    assert_eq!(
+        hub.api(),
+        "https://hub/git/api/v3",
+        "the token of another host never goes to github.com"
+    );
+    assert_eq!(
+        forge(Provider::BitbucketCloud, "https://bitbucket.org").api(),
+        "https://api.bitbucket.org/2.0"
+    );
 }
 
 #[test]
 fn trigger_follows_the_narrowest_forge_and_the_name_of_its_pipeline() {
     let mut world = world();
     let index = |world: &World| -> Vec<String> {
-        all::<TriggerByRepository>(world).iter().map(|at| format!("{} {} {}", at.forge, at.repository, at.pipeline)).collect()
+        all::<TriggerByRepository>(world)
+            .iter()
+            .map(|at| format!("{} {} {}", at.forge, at.repository, at.pipeline))
+            .collect()
     };
     for (owner, expected) in [("tea", "hub team/shop shop"), ("TEAM", "a team/shop shop")] {
-        let narrow = Forge { name: name("a"), owner: Some(owner.into()), ..forge(Provider::Github, "https://hub") };
+        let narrow = Forge {
+            name: name("a"),
+            owner: Some(owner.into()),
+            ..forge(Provider::Github, "https://hub")
+        };
         world.ok(TriggerAction::SetForge(narrow.into()));
         assert_eq!(index(&world), [expected]);
     }
@@ -140,7 +181,11 @@ fn trigger_follows_the_narrowest_forge_and_the_name_of_its_pipeline() {
     assert_eq!(index(&world), ["hub team/shop store"]);
     world.ok(PipelineAction::Remove { name: name("store") });
     assert!(index(&world).is_empty() && all::<Trigger>(&world).is_empty());
-    for wrong in [forge(Provider::Gogs, "https://h"), forge(Provider::Gitea, "https://a:b@h"), forge(Provider::Gitea, "h:x")] {
+    for wrong in [
+        forge(Provider::Gogs, "https://h"),
+        forge(Provider::Gitea, "https://a:b@h"),
+        forge(Provider::Gitea, "h:x"),
+    ] {
         let command = world.command(TriggerAction::SetForge(wrong.into()));
         assert_eq!(world.propose(command).unwrap_err().code(), "invalid");
     }
@@ -180,10 +225,24 @@ fn running_build_sends_one_status_for_all_its_phases() {
 #[test]
 fn scheduled_build_and_import_send_no_status() {
     let mut world = world();
-    let (git_ref, cause, resources) = ("refs/heads/main".into(), Cause::Schedule(None), Default::default());
-    world.ok(BuildAction::Request { pipeline: name("shop"), commit: commit(1), git_ref, cause, again: false, resources });
+    let (git_ref, cause, resources) =
+        ("refs/heads/main".into(), Cause::Schedule(None), Default::default());
+    world.ok(BuildAction::Request {
+        pipeline: name("shop"),
+        commit: commit(1),
+        git_ref,
+        cause,
+        again: false,
+        resources,
+    });
     let (git_ref, file) = ("HEAD".into(), Box::new(PipelineFile::parse(FILE).unwrap()));
-    world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(2), git_ref, artifact: artifact(2), file });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("shop"),
+        commit: commit(2),
+        git_ref,
+        artifact: artifact(2),
+        file,
+    });
     assert_eq!(all::<PendingStatus>(&world), []);
 }
 
@@ -209,7 +268,11 @@ fn status_that_changes_while_it_is_sent_stays_pending() {
         resources,
     });
     world.ok(BuildAction::Cancel { build: older, why: None });
-    assert_eq!(all::<PendingStatus>(&world)[0].state, BuildState::Queued, "the newest build speaks for the commit");
+    assert_eq!(
+        all::<PendingStatus>(&world)[0].state,
+        BuildState::Queued,
+        "the newest build speaks for the commit"
+    );
     world.ok(TriggerAction::RemoveForge { name: name("hub") });
     assert!(all::<PendingStatus>(&world).is_empty() && all::<Trigger>(&world).is_empty());
 }
@@ -221,13 +284,21 @@ fn pending_status_follows_its_pipeline_to_a_new_name() {
     world.ok(BuildAction::Cancel { build, why: None });
     let pending = all::<PendingStatus>(&world).remove(0);
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
-    assert_eq!(all::<PendingStatus>(&world), [PendingStatus { pipeline: name("store"), ..pending }]);
+    assert_eq!(
+        all::<PendingStatus>(&world),
+        [PendingStatus { pipeline: name("store"), ..pending }]
+    );
 }
 
 #[test]
 fn delivery_and_new_status_are_published_as_changes_of_the_trigger() {
     let (mut world, change) = (world(), Change::Trigger(name("shop")));
-    assert!(world.ok(TriggerAction::Deliver { pipelines: vec![name("shop")], pull_request: None }).changes.contains(&change));
+    assert!(
+        world
+            .ok(TriggerAction::Deliver { pipelines: vec![name("shop")], pull_request: None })
+            .changes
+            .contains(&change)
+    );
     assert!(world.ok(request(1)).changes.contains(&change));
 }
 
@@ -236,22 +307,31 @@ fn status_is_given_up_after_a_day() {
     let mut world = world();
     world.request(1);
     let pending = all::<PendingStatus>(&world).remove(0);
-    assert_eq!([0, 86_400_000, 86_400_001].map(|age| pending.is_expired(pending.at.plus(Millis(age)))), [false, false, true]);
+    assert_eq!(
+        [0, 86_400_000, 86_400_001].map(|age| pending.is_expired(pending.at.plus(Millis(age)))),
+        [false, false, true]
+    );
 }
 
 #[test]
 fn default_branch_is_recorded_and_followed_beyond_the_most_branches() {
-    let branches = (0..=10_000).map(|number| format!("refs/heads/b{number}")).chain(["refs/heads/trunk".to_owned()]);
+    let branches = (0..=10_000)
+        .map(|number| format!("refs/heads/b{number}"))
+        .chain(["refs/heads/trunk".to_owned()]);
     let refs = Vec::from_iter(branches.map(|git_ref| (git_ref, commit(1))));
     let found = compare(&world().get(key("shop")), &[], Some("refs/heads/trunk"), &refs);
     assert_eq!((found.moved[0].git_ref.as_str(), found.moved.len()), ("refs/heads/trunk", 10_001));
     let (pipeline, default_ref) = (name("shop"), Some("refs/heads/trunk".to_owned()));
-    assert_eq!(found.record, Some(TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after: None }));
+    assert_eq!(
+        found.record,
+        Some(TriggerAction::RecordListing { pipeline, default_ref, pull_requests_after: None })
+    );
 }
 
 #[test]
 fn branch_beyond_the_most_is_counted_and_displaces_none() {
-    let refs = Vec::from_iter((0..=10_000).map(|number| (format!("refs/heads/b{number}"), commit(1))));
+    let refs =
+        Vec::from_iter((0..=10_000).map(|number| (format!("refs/heads/b{number}"), commit(1))));
     let seen = |(git_ref, commit)| ConsideredRef {
         pipeline: name("shop"),
         git_ref,
@@ -270,7 +350,13 @@ fn build_ends_its_status_although_its_commit_was_imported_meanwhile() {
     let mut world = world();
     let build = world.request(1);
     let (git_ref, file) = ("HEAD".into(), Box::new(PipelineFile::parse(FILE).unwrap()));
-    world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(1), git_ref, artifact: artifact(1), file });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("shop"),
+        commit: commit(1),
+        git_ref,
+        artifact: artifact(1),
+        file,
+    });
     world.ok(BuildAction::Cancel { build, why: None });
     assert_eq!(all::<PendingStatus>(&world)[0].state, BuildState::Canceled);
 }
@@ -288,8 +374,11 @@ fn listing_leads_to_moved_branches_and_to_pull_requests_that_are_new_or_were_ann
         deploys_from: crate::ids::BuildId(1),
     };
     let considered = [("heads/gone", 1), ("heads/same", 2)].map(at).map(seen);
-    let branches = [("heads/a", 3), ("heads/a b", 3), ("heads/same", 2), ("heads/trunk", 4), ("tags/v1", 5)];
-    let mut refs = Vec::from_iter(branches.into_iter().chain([("pull/1/head", 6), ("pull/2/head", 7)]).map(at));
+    let branches =
+        [("heads/a", 3), ("heads/a b", 3), ("heads/same", 2), ("heads/trunk", 4), ("tags/v1", 5)];
+    let mut refs = Vec::from_iter(
+        branches.into_iter().chain([("pull/1/head", 6), ("pull/2/head", 7)]).map(at),
+    );
     set_forks_as_admin(&mut world, true);
     let first = compare(&world.get(key("shop")), &considered, Some("refs/heads/trunk"), &refs);
     let names = Vec::from_iter(first.moved.iter().map(|moved| moved.git_ref.as_str()));
@@ -304,7 +393,10 @@ fn listing_leads_to_moved_branches_and_to_pull_requests_that_are_new_or_were_ann
     world.request(1);
     let load = PipelineLoad { open: 20, ..world.get(key("shop")) };
     let waiting = second.moved.iter().filter(|moved| waits(moved, Some(&load)));
-    assert_eq!(Vec::from_iter(waiting.map(|moved| moved.git_ref.as_str())), ["refs/pull/1/head", "refs/pull/4/head"]);
+    assert_eq!(
+        Vec::from_iter(waiting.map(|moved| moved.git_ref.as_str())),
+        ["refs/pull/1/head", "refs/pull/4/head"]
+    );
 
     world.ok(TriggerAction::Set { pipeline: name("shop"), settings: TriggerSettings::default() });
     assert_eq!(compare(&world.get(key("shop")), &considered, None, &refs).moved.len(), 3);

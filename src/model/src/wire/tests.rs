@@ -1,4 +1,5 @@
-//! Recorded frames keep the protocol stable. A change to a message fails these tests until the protocol version is raised.
+//! Recorded frames keep the protocol stable. A change to a message fails these tests until the
+//! protocol version is raised.
 
 #![allow(clippy::unwrap_used)]
 
@@ -12,8 +13,9 @@ use crate::{
     routing::messages::{GatewayToServer, ServerToGateway},
 };
 
-/// Each line has a protocol version, a message such as `AgentToServer::Hello`, and a frame of that message in hexadecimal. Never change
-/// the lines of a released version. Delete them when servers no longer accept that version.
+/// Each line has a protocol version, a message such as `AgentToServer::Hello`, and a frame of that
+/// message in hexadecimal. Never change the lines of a released version. Delete them when servers
+/// no longer accept that version.
 const FRAMES: &str = include_str!("frames.txt");
 
 /// Decodes a frame and encodes the message again.
@@ -28,13 +30,17 @@ const DIRECTIONS: [(&str, Recode); 6] = [
     ("ServerToGateway", recode::<ServerToGateway>),
 ];
 
-fn recode<M: Serialize + DeserializeOwned>(frame: &[u8]) -> Result<Vec<u8>, rmp_serde::decode::Error> {
+fn recode<M: Serialize + DeserializeOwned>(
+    frame: &[u8],
+) -> Result<Vec<u8>, rmp_serde::decode::Error> {
     rmp_serde::from_slice(frame).map(|message: M| rmp_serde::to_vec_named(&message).unwrap())
 }
 
 fn frames() -> impl Iterator<Item = (u16, &'static str, Vec<u8>)> {
     FRAMES.lines().map(|line| {
-        let [version, message, frame] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
+        let [version, message, frame] = line.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
         (version.parse().unwrap(), message, hex::decode(frame).unwrap())
     })
 }
@@ -46,18 +52,27 @@ fn server_accepts_its_own_version_and_the_previous_one() {
 
 #[test]
 fn frames_of_accepted_versions_are_read_and_those_of_this_version_are_written_the_same() {
-    for (version, message, frame) in frames().filter(|(version, ..)| is_accepted(*version, PROTOCOL_VERSION)) {
-        let (_, recode) = DIRECTIONS.iter().find(|(direction, _)| message.starts_with(direction)).unwrap();
-        let written = recode(&frame).unwrap_or_else(|error| panic!("{message} of version {version} is no longer read: {error}"));
+    for (version, message, frame) in
+        frames().filter(|(version, ..)| is_accepted(*version, PROTOCOL_VERSION))
+    {
+        let (_, recode) =
+            DIRECTIONS.iter().find(|(direction, _)| message.starts_with(direction)).unwrap();
+        let written = recode(&frame).unwrap_or_else(|error| {
+            panic!("{message} of version {version} is no longer read: {error}")
+        });
         // This prints the lines that a newly raised version needs.
         println!("{PROTOCOL_VERSION} {message} {}", hex::encode(&written));
-        assert!(version != PROTOCOL_VERSION || written == frame, "{message} has changed: raise PROTOCOL_VERSION");
+        assert!(
+            version != PROTOCOL_VERSION || written == frame,
+            "{message} has changed: raise PROTOCOL_VERSION"
+        );
     }
 }
 
 #[test]
 fn every_message_of_this_version_has_a_recorded_frame() {
-    let recorded: BTreeSet<_> = frames().filter(|frame| frame.0 == PROTOCOL_VERSION).map(|frame| frame.1).collect();
+    let recorded: BTreeSet<_> =
+        frames().filter(|frame| frame.0 == PROTOCOL_VERSION).map(|frame| frame.1).collect();
     for (direction, recode) in DIRECTIONS {
         // Serde lists the variants of an enum, in back quotes, when it meets an unknown one.
         let error = recode(&rmp_serde::to_vec("Unknown").unwrap()).unwrap_err().to_string();

@@ -1,10 +1,12 @@
-//! Which services changed lately, gone ones among them. Bounded: what is older is not known any more.
+//! Which services changed lately, gone ones among them. Bounded: what is older is not known any
+//! more.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use swell_model::routing::table::ServiceKey;
 
-/// How many changes are remembered. A gateway that is further behind is compared service by service.
+/// How many changes are remembered. A gateway that is further behind is compared service by
+/// service.
 const CHANGES_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]
@@ -47,7 +49,9 @@ mod tests {
     #[test]
     fn old_changes_are_forgotten_and_known_to_be() {
         let mut recent = RecentChanges::since(5);
-        let key = |number: u64| -> ServiceKey { format!("shop/production/web-{number}").parse().unwrap() };
+        let key = |number: u64| -> ServiceKey {
+            format!("shop/production/web-{number}").parse().unwrap()
+        };
         assert_eq!(recent.after(4), None);
         assert_eq!(recent.after(5), Some(BTreeSet::new()));
         recent.push(6, [key(1), key(2)].into_iter());

@@ -1,5 +1,6 @@
-//! What one gateway holds of the routes, and what to send it next: one update at a time, so that a slow gateway gets one change that
-//! takes in all that happened meanwhile. Knows nothing of connections or clocks.
+//! What one gateway holds of the routes, and what to send it next: one update at a time, so that a
+//! slow gateway gets one change that takes in all that happened meanwhile. Knows nothing of
+//! connections or clocks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,11 +21,13 @@ use swell_model::{
 
 use super::projection::{Candidate, Routes};
 
-/// The most instances of a service that one gateway is sent, of all releases together: so a wave gets the share of the requests that it
-/// has of the targets. Each gateway gets others. While traffic is split, the bound holds for each arm.
+/// The most instances of a service that one gateway is sent, of all releases together: so a wave
+/// gets the share of the requests that it has of the targets. Each gateway gets others. While
+/// traffic is split, the bound holds for each arm.
 pub const INSTANCES_MAX: usize = 200;
 
-/// Of these, how many of other zones than the gateway's there are at most while its own has enough: they take over when it fails.
+/// Of these, how many of other zones than the gateway's there are at most while its own has enough:
+/// they take over when it fails.
 const OTHER_ZONES_MAX: usize = 50;
 
 /// What to do next for a gateway.
@@ -43,7 +46,8 @@ pub enum Step {
 pub struct GatewayRoutes {
     serves: ServedServices,
     subset: Subset,
-    /// State version and hash of the table that the gateway said it holds; `None` once it is known what that is.
+    /// State version and hash of the table that the gateway said it holds; `None` once it is known
+    /// what that is.
     claimed: Option<(StateVersion, RoutesHash)>,
     /// Hashes of the services that the gateway holds once it took everything that was sent.
     services: BTreeMap<ServiceKey, ServiceHash>,
@@ -99,7 +103,8 @@ impl GatewayRoutes {
         step
     }
 
-    /// The gateway routes by the table of this state version. Returns whether that confirms an update.
+    /// The gateway routes by the table of this state version. Returns whether that confirms an
+    /// update.
     pub fn acknowledge(&mut self, state_version: StateVersion) -> bool {
         let confirms = state_version == self.sent && !self.is_acknowledged;
         if confirms {
@@ -116,9 +121,13 @@ impl GatewayRoutes {
         self.advance();
     }
 
-    /// What is in force counts once it is saved as well. Before that a restart may bring back the table on the disk.
+    /// What is in force counts once it is saved as well. Before that a restart may bring back the
+    /// table on the disk.
     fn advance(&mut self) {
-        let durable = self.saved.filter(|saved| *saved != self.sent).map_or(self.in_force, |saved| saved.min(self.in_force));
+        let durable = self
+            .saved
+            .filter(|saved| *saved != self.sent)
+            .map_or(self.in_force, |saved| saved.min(self.in_force));
         self.applied_routes = self.applied_routes.max(durable);
     }
 
@@ -144,8 +153,9 @@ impl GatewayRoutes {
         !self.is_acknowledged
     }
 
-    /// State up to which the gateway obeys, also after a restart: changes of it that do not concern the gateway count as obeyed. A gateway
-    /// that held no table obeys the first one that it is sent: it can route by nothing older.
+    /// State up to which the gateway obeys, also after a restart: changes of it that do not concern
+    /// the gateway count as obeyed. A gateway that held no table obeys the first one that it is
+    /// sent: it can route by nothing older.
     pub fn applied_routes(&self) -> StateVersion {
         self.applied_routes
     }
@@ -161,7 +171,11 @@ impl GatewayRoutes {
     }
 
     /// Finds out whether the gateway holds the present table; if not, it gets the whole of it.
-    fn begin(&mut self, routes: &Routes, (state_version, claimed): (StateVersion, RoutesHash)) -> Step {
+    fn begin(
+        &mut self,
+        routes: &Routes,
+        (state_version, claimed): (StateVersion, RoutesHash),
+    ) -> Step {
         let mut services = BTreeMap::new();
         (self.services, self.hash) = (BTreeMap::new(), RoutesHash::default());
         for key in routes.services().filter(|key| self.serves.contains(key)) {
@@ -179,7 +193,14 @@ impl GatewayRoutes {
         if self.hash == claimed && state_version.cluster == now.cluster {
             return Step::Wait;
         }
-        self.send(RouteUpdate { from: None, to: now, hash: self.hash, services, removed: BTreeSet::new(), more: false })
+        self.send(RouteUpdate {
+            from: None,
+            to: now,
+            hash: self.hash,
+            services,
+            removed: BTreeSet::new(),
+            more: false,
+        })
     }
 
     /// Finds what changed since the last comparison.
@@ -188,7 +209,8 @@ impl GatewayRoutes {
         let is_same_log = now.cluster == self.compared.cluster && now.index >= self.compared.index;
         let changed = if is_same_log { routes.changed_since(self.compared.index) } else { None };
         let known = || routes.services().chain(self.services.keys()).cloned().collect();
-        let changed: BTreeSet<ServiceKey> = changed.map_or_else(known, |changed| changed.into_iter().cloned().collect());
+        let changed: BTreeSet<ServiceKey> =
+            changed.map_or_else(known, |changed| changed.into_iter().cloned().collect());
 
         let mut update = RouteUpdate {
             from: Some(self.sent),
@@ -200,7 +222,8 @@ impl GatewayRoutes {
         };
         for key in changed.into_iter().filter(|key| self.serves.contains(key)) {
             let route = self.subset.route(routes, &key);
-            let (before, hash) = (self.services.get(&key).copied(), route.as_ref().map(|route| route.hash(&key)));
+            let (before, hash) =
+                (self.services.get(&key).copied(), route.as_ref().map(|route| route.hash(&key)));
             if before == hash {
                 continue;
             }
@@ -228,8 +251,8 @@ impl GatewayRoutes {
     }
 }
 
-/// Which instances of a large service a gateway is sent: the same ones while they are there (rendezvous hashing), others than its
-/// neighbors.
+/// Which instances of a large service a gateway is sent: the same ones while they are there
+/// (rendezvous hashing), others than its neighbors.
 #[derive(Debug)]
 struct Subset {
     seed: u64,
@@ -239,25 +262,34 @@ struct Subset {
 
 impl Subset {
     fn new(hello: &GatewayHello) -> Self {
-        let (digest, region, zone) = (Digest::of(hello.gateway.0.as_bytes()).0, hello.region.clone(), hello.zone.clone());
+        let (digest, region, zone) =
+            (Digest::of(hello.gateway.0.as_bytes()).0, hello.region.clone(), hello.zone.clone());
         Self { seed: u64::from_le_bytes(std::array::from_fn(|byte| digest[byte])), region, zone }
     }
 
     fn route(&self, routes: &Routes, service: &ServiceKey) -> Option<ServiceRoute> {
         routes.route(service, |instances, split| match split {
-            Some(split) if instances.len() > INSTANCES_MAX => self.choose_for_each_arm(instances, split),
+            Some(split) if instances.len() > INSTANCES_MAX => {
+                self.choose_for_each_arm(instances, split)
+            }
             _ => self.choose(instances),
         })
     }
 
-    /// Chooses among the new instances, and among the old ones on unchanged targets. Of the other old ones it takes those that run beside a
-    /// chosen new instance, so that the gateway has a control group on the same hosts.
+    /// Chooses among the new instances, and among the old ones on unchanged targets. Of the other
+    /// old ones it takes those that run beside a chosen new instance, so that the gateway has a
+    /// control group on the same hosts.
     fn choose_for_each_arm(&self, instances: &mut Vec<Candidate<'_>>, split: &Split) {
-        let serving = instances.drain(..).filter(|instance| instance.state == InstanceState::Serving);
-        let (mut new, old): (Vec<_>, Vec<_>) = serving.partition(|instance| *instance.release == split.new);
-        let targets = |instances: &[Candidate<'_>]| RoaringBitmap::from_iter(instances.iter().map(|instance| instance.target));
+        let serving =
+            instances.drain(..).filter(|instance| instance.state == InstanceState::Serving);
+        let (mut new, old): (Vec<_>, Vec<_>) =
+            serving.partition(|instance| *instance.release == split.new);
+        let targets = |instances: &[Candidate<'_>]| {
+            RoaringBitmap::from_iter(instances.iter().map(|instance| instance.target))
+        };
         let changed = targets(&new);
-        let (mut paired, mut rest): (Vec<_>, Vec<_>) = old.into_iter().partition(|instance| changed.contains(instance.target));
+        let (mut paired, mut rest): (Vec<_>, Vec<_>) =
+            old.into_iter().partition(|instance| changed.contains(instance.target));
         self.choose(&mut new);
         self.choose(&mut rest);
         let chosen = targets(&new);
@@ -279,20 +311,26 @@ impl Subset {
             return;
         }
         instances.retain(|instance| instance.state == InstanceState::Serving);
-        let (mut near, mut far): (Vec<_>, Vec<_>) = instances.drain(..).partition(|instance| self.is_near(instance));
-        let far_count = far.len().min(OTHER_ZONES_MAX.max(INSTANCES_MAX.saturating_sub(near.len())));
+        let (mut near, mut far): (Vec<_>, Vec<_>) =
+            instances.drain(..).partition(|instance| self.is_near(instance));
+        let far_count =
+            far.len().min(OTHER_ZONES_MAX.max(INSTANCES_MAX.saturating_sub(near.len())));
         self.keep_first(&mut near, INSTANCES_MAX - far_count);
         self.keep_first(&mut far, far_count);
         instances.extend(near.into_iter().chain(far));
         instances.sort_by_key(|instance| (instance.release, instance.target));
     }
 
-    /// Keeps the `count` instances with the lowest scores, without sorting all the others. One of each release is among them, so that a canary
-    /// gets requests; if possible one that is not lost, so that a retry has somewhere to go.
+    /// Keeps the `count` instances with the lowest scores, without sorting all the others. One of
+    /// each release is among them, so that a canary gets requests; if possible one that is not
+    /// lost, so that a retry has somewhere to go.
     fn keep_first(&self, instances: &mut Vec<Candidate<'_>>, count: usize) {
         if count < instances.len() {
             let lowest = |of_release: &[Candidate<'_>]| {
-                of_release.iter().map(|instance| (instance.standing.is_lost(), self.score(instance.target))).min()
+                of_release
+                    .iter()
+                    .map(|instance| (instance.standing.is_lost(), self.score(instance.target)))
+                    .min()
             };
             let releases = instances.chunk_by(|one, next| one.release == next.release);
             let firsts: Vec<u64> = releases.filter_map(lowest).map(|(_, score)| score).collect();

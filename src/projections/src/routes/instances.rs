@@ -1,4 +1,5 @@
-//! The instances that targets report of one pipeline, by service and release. Knows nothing of environments or addresses.
+//! The instances that targets report of one pipeline, by service and release. Knows nothing of
+//! environments or addresses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,10 +17,12 @@ use swell_model::{
 /// An instance as its target reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
-    /// Shared with the next target that has the same, as most have: a fleet has as many instances as targets times pipelines.
+    /// Shared with the next target that has the same, as most have: a fleet has as many instances
+    /// as targets times pipelines.
     reached: Arc<Reached>,
     pub state: InstanceState,
-    /// Whether it is kept beside the assigned release, and so routed to only while a split names its release.
+    /// Whether it is kept beside the assigned release, and so routed to only while a split names
+    /// its release.
     pub is_warm: bool,
 }
 
@@ -36,7 +39,8 @@ impl Observed {
         &self.reached.environment
     }
 
-    /// The port named `traffic`; its first one where its release is not known or has another name for it.
+    /// The port named `traffic`; its first one where its release is not known or has another name
+    /// for it.
     pub fn port(&self, traffic: Option<&PortName>) -> Option<u16> {
         let ports = &self.reached.ports;
         let named = ports.iter().find(|(name, _)| Some(name) == traffic);
@@ -60,7 +64,8 @@ struct ServiceInstances {
 impl PipelineInstances {
     /// Replaces the instances of one target, and returns the services whose instances changed.
     pub fn set(&mut self, target: u32, instances: &[InstanceObserved]) -> BTreeSet<ServiceName> {
-        let mut reported: BTreeMap<&ServiceName, BTreeMap<&ReleaseId, Vec<Observed>>> = BTreeMap::new();
+        let mut reported: BTreeMap<&ServiceName, BTreeMap<&ReleaseId, Vec<Observed>>> =
+            BTreeMap::new();
         for instance in instances {
             let state = match instance.state {
                 Reported::Serving | Reported::Warm => InstanceState::Serving,
@@ -68,12 +73,18 @@ impl PipelineInstances {
                 Reported::Starting | Reported::Unhealthy => continue,
             };
             let ports = instance.ports.iter().map(|(name, port)| (name.clone(), *port)).collect();
-            let of_release = reported.entry(&instance.service).or_default().entry(&instance.release).or_default();
+            let of_release = reported
+                .entry(&instance.service)
+                .or_default()
+                .entry(&instance.release)
+                .or_default();
             let reached = Arc::new(Reached { environment: instance.environment.clone(), ports });
             of_release.push(Observed { reached, state, is_warm: instance.state == Reported::Warm });
         }
         let mut changed = BTreeSet::new();
-        for (name, service) in self.0.iter_mut().filter(|(_, service)| service.targets.contains(target)) {
+        for (name, service) in
+            self.0.iter_mut().filter(|(_, service)| service.targets.contains(target))
+        {
             let now = reported.remove(name).unwrap_or_default();
             if service.set(target, now) {
                 changed.insert(name.clone());
@@ -89,16 +100,23 @@ impl PipelineInstances {
 
     /// Services with an instance on one of `targets`.
     pub fn services_on(&self, targets: &RoaringBitmap) -> impl Iterator<Item = &ServiceName> {
-        self.0.iter().filter(|(_, service)| !service.targets.is_disjoint(targets)).map(|(name, _)| name)
+        self.0
+            .iter()
+            .filter(|(_, service)| !service.targets.is_disjoint(targets))
+            .map(|(name, _)| name)
     }
 
     /// Services with an instance of `release`.
     pub fn services_of(&self, release: &ReleaseId) -> impl Iterator<Item = &ServiceName> {
-        self.0.iter().filter(|(_, service)| service.releases.contains_key(release)).map(|(name, _)| name)
+        self.0
+            .iter()
+            .filter(|(_, service)| service.releases.contains_key(release))
+            .map(|(name, _)| name)
     }
 
-    /// The instances of a service on `targets`, by release, each release's by target number. The cost of a release is bounded by the number
-    /// of `targets`: a pipeline may run in hundreds of environments, each of which asks for its own.
+    /// The instances of a service on `targets`, by release, each release's by target number. The
+    /// cost of a release is bounded by the number of `targets`: a pipeline may run in hundreds of
+    /// environments, each of which asks for its own.
     pub fn of(
         &self,
         service: &ServiceName,
@@ -139,13 +157,23 @@ impl ServiceInstances {
     }
 }
 
-/// Goes through the instances or through the runs of consecutive targets, by which of the two sets is smaller.
-fn on_targets<'i>(by_target: &'i ByTarget, targets: &RoaringBitmap) -> impl Iterator<Item = (u32, &'i Observed)> {
+/// Goes through the instances or through the runs of consecutive targets, by which of the two sets
+/// is smaller.
+fn on_targets<'i>(
+    by_target: &'i ByTarget,
+    targets: &RoaringBitmap,
+) -> impl Iterator<Item = (u32, &'i Observed)> {
     let (mut whole, mut runs) = (Some(0..=u32::MAX), targets.iter());
     let has_few_instances = by_target.len() as u64 <= targets.len();
-    let ranges = std::iter::from_fn(move || if has_few_instances { whole.take() } else { runs.next_range() });
-    let instances = ranges.flat_map(|range| by_target.range((*range.start(), 0)..=(*range.end(), u32::MAX)));
-    instances.map(|((target, _), observed)| (*target, observed)).filter(|(target, _)| targets.contains(*target))
+    let ranges =
+        std::iter::from_fn(
+            move || if has_few_instances { whole.take() } else { runs.next_range() },
+        );
+    let instances =
+        ranges.flat_map(|range| by_target.range((*range.start(), 0)..=(*range.end(), u32::MAX)));
+    instances
+        .map(|((target, _), observed)| (*target, observed))
+        .filter(|(target, _)| targets.contains(*target))
 }
 
 /// Adds the instances of one target, which has none there.

@@ -1,5 +1,6 @@
-//! Routes, so that a gateway is sent only what changed: the instances of every service that takes traffic ([`Routes`]), and what one
-//! gateway holds of them ([`GatewayRoutes`]). Knows nothing of sessions or of how traffic is balanced.
+//! Routes, so that a gateway is sent only what changed: the instances of every service that takes
+//! traffic ([`Routes`]), and what one gateway holds of them ([`GatewayRoutes`]). Knows nothing of
+//! sessions or of how traffic is balanced.
 
 mod changes;
 mod gateway;

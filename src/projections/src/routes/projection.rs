@@ -1,6 +1,8 @@
-//! The instances of every service that takes traffic, with a version for each service. Knows nothing of gateways.
+//! The instances of every service that takes traffic, with a version for each service. Knows
+//! nothing of gateways.
 //!
-//! `swell_model::routing::derive` computes the same table from state alone: the two are kept apart so that each checks the other.
+//! `swell_model::routing::derive` computes the same table from state alone: the two are kept apart
+//! so that each checks the other.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +24,9 @@ use swell_model::{
     ids::{EnvironmentName, PipelineName, PortName, ReleaseId, RolloutId, ServiceName, TargetName},
     release::{Release, release_key},
     rollout::{Deployment, OpenRollout, RolloutHead, Split, assignment::StateVersion},
-    routing::table::{Instance, InstanceState, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing},
+    routing::table::{
+        Instance, InstanceState, RouteTable, RoutedStandings, ServiceKey, ServiceRoute, Standing,
+    },
     tables::{Key, KeyPart, ReadTables, Scan, Table, TablesError, key},
 };
 
@@ -36,11 +40,12 @@ use super::{
 pub struct Routes {
     state_version: StateVersion,
     members: BTreeMap<EnvironmentName, RoaringBitmap>,
-    /// By target number, with some 80 bytes for each target that ever joined: a gateway's comparison looks up every instance of a service.
+    /// By target number, with some 80 bytes for each target that ever joined: a gateway's
+    /// comparison looks up every instance of a service.
     targets: Vec<Option<TargetAddress>>,
     lost: RoaringBitmap,
-    /// The traffic port of each service by release; `None` for services that take no traffic. Only of releases that were in use since the
-    /// projection was built: state has those of a month.
+    /// The traffic port of each service by release; `None` for services that take no traffic. Only
+    /// of releases that were in use since the projection was built: state has those of a month.
     releases: BTreeMap<ReleaseId, TrafficPorts>,
     rollouts: BTreeMap<RolloutId, KnownRollout>,
     deployments: BTreeMap<PipelineName, BTreeMap<EnvironmentName, Deployed>>,
@@ -139,7 +144,8 @@ impl Routes {
         };
         let mut touched = Touched::default();
         tables.for_each(Scan::all(), |members: EnvironmentMembers| {
-            *routes.members.entry(members.environment).or_default() |= members.targets.bitmap(members.chunk);
+            *routes.members.entry(members.environment).or_default() |=
+                members.targets.bitmap(members.chunk);
         })?;
         tables.for_each(Scan::all(), |target: Target| routes.set_target(&target, &mut touched))?;
         let mut rollouts = BTreeSet::new();
@@ -156,26 +162,38 @@ impl Routes {
             }
         }
         // Every service that is routed is touched by its deployment.
-        tables.for_each_report(|target, report| drop(routes.set_instances(target, report, &mut touched)))?;
+        tables.for_each_report(|target, report| {
+            drop(routes.set_instances(target, report, &mut touched))
+        })?;
         routes.read_releases(tables, &mut touched)?;
         routes.finish(touched);
         Ok(routes)
     }
 
-    /// Takes in what was applied next, and returns the services whose routes may have changed: their version is the batch's index.
-    /// The cost follows the number of changes, not the size of the fleet. `tables` holds at least that batch; only releases that were not in
-    /// use before are read from it.
+    /// Takes in what was applied next, and returns the services whose routes may have changed:
+    /// their version is the batch's index. The cost follows the number of changes, not the size of
+    /// the fleet. `tables` holds at least that batch; only releases that were not in use before are
+    /// read from it.
     ///
     /// # Errors
     /// When state cannot be read. The projection must then be built anew.
-    pub fn update<T: ReadTables>(&mut self, batch: &AppliedBatch, tables: &T) -> Result<BTreeSet<ServiceKey>, TablesError> {
+    pub fn update<T: ReadTables>(
+        &mut self,
+        batch: &AppliedBatch,
+        tables: &T,
+    ) -> Result<BTreeSet<ServiceKey>, TablesError> {
         self.state_version.index = batch.index;
         let mut touched = Touched::default();
         for change in &batch.changes {
             match change {
                 Change::Cluster(cluster) => self.state_version.cluster = cluster.generation,
                 Change::EnvironmentMembers(members) => {
-                    self.set_members(&members.environment, members.chunk, &members.targets, &mut touched);
+                    self.set_members(
+                        &members.environment,
+                        members.chunk,
+                        &members.targets,
+                        &mut touched,
+                    );
                 }
                 Change::Target(target) => self.set_target(target, &mut touched),
                 Change::LostTargets(lost) => {
@@ -213,33 +231,46 @@ impl Routes {
         self.versions.keys()
     }
 
-    /// Services that changed after the log index `index`, gone ones among them; `None` when that is too long ago to be known.
+    /// Services that changed after the log index `index`, gone ones among them; `None` when that is
+    /// too long ago to be known.
     pub fn changed_since(&self, index: u64) -> Option<BTreeSet<&ServiceKey>> {
         self.recent.after(index)
     }
 
-    /// The route of a service with those of its instances that `choose` keeps; `None` when it is not routed. `choose` is given the
-    /// instances by release and target with the service's split, and leaves them in that order.
-    pub fn route(&self, service: &ServiceKey, choose: impl Fn(&mut Vec<Candidate<'_>>, Option<&Split>)) -> Option<ServiceRoute> {
+    /// The route of a service with those of its instances that `choose` keeps; `None` when it is
+    /// not routed. `choose` is given the instances by release and target with the service's split,
+    /// and leaves them in that order.
+    pub fn route(
+        &self,
+        service: &ServiceKey,
+        choose: impl Fn(&mut Vec<Candidate<'_>>, Option<&Split>),
+    ) -> Option<ServiceRoute> {
         let version = *self.versions.get(service)?;
-        let deployed = self.deployments.get(&service.pipeline).and_then(|known| known.get(&service.environment));
-        let split =
-            deployed.and_then(|deployed| deployed.split.clone()).filter(|split| split.services.contains(&service.service));
+        let deployed = self
+            .deployments
+            .get(&service.pipeline)
+            .and_then(|known| known.get(&service.environment));
+        let split = deployed
+            .and_then(|deployed| deployed.split.clone())
+            .filter(|split| split.services.contains(&service.service));
         let mut route = ServiceRoute { version, releases: BTreeMap::new(), split: split.clone() };
-        let (Some(members), Some(instances)) = (self.members.get(&service.environment), self.instances.get(&service.pipeline))
+        let (Some(members), Some(instances)) =
+            (self.members.get(&service.environment), self.instances.get(&service.pipeline))
         else {
             return Some(route);
         };
         let mut list = Vec::new();
         for (release, by_target) in instances.of(&service.service, members) {
-            let port = self.releases.get(release).and_then(|ports| ports.get(&service.service)?.as_ref());
+            let port =
+                self.releases.get(release).and_then(|ports| ports.get(&service.service)?.as_ref());
             let candidate = |(target, observed): (u32, &Observed)| {
                 let place = self.targets.get(target as usize)?.as_ref()?;
                 let address = SocketAddr::new(place.address, observed.port(port)?);
                 let standing = Standing::of(place.is_cordoned, self.lost.contains(target));
                 Some(Candidate { target, release, place, address, state: observed.state, standing })
             };
-            let is_kept = split.as_ref().is_some_and(|split| split.keeps(&service.service, release));
+            let is_kept =
+                split.as_ref().is_some_and(|split| split.keeps(&service.service, release));
             let is_routed = |(_, observed): &(u32, &Observed)| {
                 *observed.environment() == service.environment && (is_kept || !observed.is_warm)
             };
@@ -250,19 +281,30 @@ impl Routes {
         list.retain(|candidate| routed.contains(candidate.standing));
         choose(&mut list, split.as_deref());
         for of_release in list.chunk_by(|one, next| one.release == next.release) {
-            route.releases.insert(of_release[0].release.clone(), of_release.iter().map(Candidate::instance).collect());
+            route.releases.insert(
+                of_release[0].release.clone(),
+                of_release.iter().map(Candidate::instance).collect(),
+            );
         }
         Some(route)
     }
 
     /// The whole table.
     pub fn table(&self) -> RouteTable {
-        let route = |service: &ServiceKey| Some((service.clone(), Arc::new(self.route(service, |_, _| {})?)));
+        let route = |service: &ServiceKey| {
+            Some((service.clone(), Arc::new(self.route(service, |_, _| {})?)))
+        };
         RouteTable::new(self.state_version, self.services().filter_map(route))
     }
 
     /// Replaces one chunk of an environment's members.
-    fn set_members(&mut self, environment: &EnvironmentName, chunk: u32, members: &TargetChunk, touched: &mut Touched) {
+    fn set_members(
+        &mut self,
+        environment: &EnvironmentName,
+        chunk: u32,
+        members: &TargetChunk,
+        touched: &mut Touched,
+    ) {
         let all = self.members.entry(environment.clone()).or_default();
         let moved = members.replace_in(chunk, all);
         if all.is_empty() {
@@ -273,7 +315,8 @@ impl Routes {
         }
         for (pipeline, environments) in &self.deployments {
             if environments.contains_key(environment) {
-                let services = self.instances.get(pipeline).map(|instances| instances.services_on(&moved));
+                let services =
+                    self.instances.get(pipeline).map(|instances| instances.services_on(&moved));
                 for service in services.into_iter().flatten() {
                     touched.services.insert(service_key(pipeline, environment, service));
                 }
@@ -305,8 +348,14 @@ impl Routes {
         }
         for (pipeline, instances) in &self.instances {
             for service in instances.services_on(targets) {
-                for environment in self.deployments.get(pipeline).into_iter().flat_map(BTreeMap::keys) {
-                    if self.members.get(environment).is_some_and(|members| !members.is_disjoint(targets)) {
+                for environment in
+                    self.deployments.get(pipeline).into_iter().flat_map(BTreeMap::keys)
+                {
+                    if self
+                        .members
+                        .get(environment)
+                        .is_some_and(|members| !members.is_disjoint(targets))
+                    {
                         touched.services.insert(service_key(pipeline, environment, service));
                     }
                 }
@@ -317,12 +366,23 @@ impl Routes {
     /// Touches what names the release, which changed or was removed.
     fn touch_release(&self, release: &ReleaseId, touched: &mut Touched) {
         touched.releases.insert(release.clone());
-        let environments = || self.deployments.get(&release.pipeline).into_iter().flat_map(BTreeMap::keys);
+        let environments =
+            || self.deployments.get(&release.pipeline).into_iter().flat_map(BTreeMap::keys);
         // Instances may run a release of which no deployment speaks any more.
-        for service in self.instances.get(&release.pipeline).into_iter().flat_map(|instances| instances.services_of(release)) {
-            touched.services.extend(environments().map(|environment| service_key(&release.pipeline, environment, service)));
+        for service in self
+            .instances
+            .get(&release.pipeline)
+            .into_iter()
+            .flat_map(|instances| instances.services_of(release))
+        {
+            touched.services.extend(
+                environments()
+                    .map(|environment| service_key(&release.pipeline, environment, service)),
+            );
         }
-        touched.deployments.extend(environments().map(|environment| (release.pipeline.clone(), environment.clone())));
+        touched.deployments.extend(
+            environments().map(|environment| (release.pipeline.clone(), environment.clone())),
+        );
     }
 
     /// Notes that something names the release.
@@ -333,9 +393,14 @@ impl Routes {
     }
 
     /// Reads those of the touched releases that are in use.
-    fn read_releases<T: ReadTables>(&mut self, tables: &T, touched: &mut Touched) -> Result<(), TablesError> {
+    fn read_releases<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        touched: &mut Touched,
+    ) -> Result<(), TablesError> {
         for id in std::mem::take(&mut touched.releases) {
-            let release: Option<Release> = if self.is_in_use(&id) { tables.get(&release_key(&id))? } else { None };
+            let release: Option<Release> =
+                if self.is_in_use(&id) { tables.get(&release_key(&id))? } else { None };
             match release {
                 Some(release) => self.releases.insert(id, traffic_ports(&release)),
                 None => self.releases.remove(&id),
@@ -346,11 +411,19 @@ impl Routes {
 
     fn is_in_use(&self, release: &ReleaseId) -> bool {
         let is_deployed = |deployed: &Deployed| {
-            let rollout = deployed.rollout.and_then(|id| self.rollouts.get(&id)).map(|rollout| &rollout.release);
+            let rollout = deployed
+                .rollout
+                .and_then(|id| self.rollouts.get(&id))
+                .map(|rollout| &rollout.release);
             rollout.into_iter().chain(&deployed.stable).any(|named| named == release)
         };
-        self.deployments.get(&release.pipeline).is_some_and(|environments| environments.values().any(is_deployed))
-            || self.instances.get(&release.pipeline).is_some_and(|instances| instances.services_of(release).next().is_some())
+        self.deployments
+            .get(&release.pipeline)
+            .is_some_and(|environments| environments.values().any(is_deployed))
+            || self
+                .instances
+                .get(&release.pipeline)
+                .is_some_and(|instances| instances.services_of(release).next().is_some())
     }
 
     fn set_rollout(&mut self, rollout: &RolloutHead, touched: &mut Touched) {
@@ -358,7 +431,10 @@ impl Routes {
         touched.deployments.insert((release.pipeline.clone(), environment.clone()));
         touched.rollouts.insert(rollout.id);
         self.note_release(&release, touched);
-        self.rollouts.insert(rollout.id, KnownRollout { environment, release, is_ended: rollout.state.is_end() });
+        self.rollouts.insert(
+            rollout.id,
+            KnownRollout { environment, release, is_ended: rollout.state.is_end() },
+        );
     }
 
     fn set_deployment(&mut self, deployment: &Deployment, touched: &mut Touched) {
@@ -367,9 +443,12 @@ impl Routes {
         touched.rollouts.extend(deployed.rollout);
         (deployed.stable, deployed.rollout) = (deployment.stable.clone(), deployment.rollout);
         if deployed.split.as_deref() != deployment.split.as_ref() {
-            let before = std::mem::replace(&mut deployed.split, deployment.split.clone().map(Arc::new));
+            let before =
+                std::mem::replace(&mut deployed.split, deployment.split.clone().map(Arc::new));
             let services = before.iter().chain(&deployed.split).flat_map(|split| &split.services);
-            touched.services.extend(services.map(|service| service_key(&deployment.pipeline, &deployment.environment, service)));
+            touched.services.extend(services.map(|service| {
+                service_key(&deployment.pipeline, &deployment.environment, service)
+            }));
         }
         touched.deployments.insert((deployment.pipeline.clone(), deployment.environment.clone()));
         deployment.stable.iter().for_each(|stable| self.note_release(stable, touched));
@@ -381,18 +460,31 @@ impl Routes {
     }
 
     /// Returns the services whose instances changed.
-    fn set_instances(&mut self, target: u32, report: &Report, touched: &mut Touched) -> BTreeSet<ServiceName> {
+    fn set_instances(
+        &mut self,
+        target: u32,
+        report: &Report,
+        touched: &mut Touched,
+    ) -> BTreeSet<ServiceName> {
         report.instances.iter().for_each(|instance| self.note_release(&instance.release, touched));
         self.instances.entry(report.pipeline.clone()).or_default().set(target, &report.instances)
     }
 
-    fn touch_observed(&self, pipeline: &PipelineName, target: u32, services: BTreeSet<ServiceName>, touched: &mut Touched) {
+    fn touch_observed(
+        &self,
+        pipeline: &PipelineName,
+        target: u32,
+        services: BTreeSet<ServiceName>,
+        touched: &mut Touched,
+    ) {
         if services.is_empty() {
             return;
         }
         for environment in self.deployments.get(pipeline).into_iter().flat_map(BTreeMap::keys) {
             if self.members.get(environment).is_some_and(|members| members.contains(target)) {
-                touched.services.extend(services.iter().map(|service| service_key(pipeline, environment, service)));
+                touched.services.extend(
+                    services.iter().map(|service| service_key(pipeline, environment, service)),
+                );
             }
         }
     }
@@ -429,7 +521,9 @@ impl Routes {
                 }
             }
             (Table::Observations, [KeyPart::Text(pipeline), KeyPart::Number(number)]) => {
-                let Some((pipeline, instances)) = self.instances.iter_mut().find(|(name, _)| name.as_str() == pipeline) else {
+                let Some((pipeline, instances)) =
+                    self.instances.iter_mut().find(|(name, _)| name.as_str() == pipeline)
+                else {
                     return;
                 };
                 let changed = instances.set(*number as u32, &[]);
@@ -440,7 +534,12 @@ impl Routes {
         }
     }
 
-    fn remove_deployment(&mut self, pipeline: &PipelineName, environment: &EnvironmentName, touched: &mut Touched) {
+    fn remove_deployment(
+        &mut self,
+        pipeline: &PipelineName,
+        environment: &EnvironmentName,
+        touched: &mut Touched,
+    ) {
         let Some(environments) = self.deployments.get_mut(pipeline) else { return };
         let Some(deployed) = environments.remove(environment) else { return };
         if environments.is_empty() {
@@ -459,7 +558,9 @@ impl Routes {
         let index = self.state_version.index;
         for (pipeline, environment) in &touched.deployments {
             let services = self.routed_services(pipeline, environment);
-            let Some(deployed) = self.deployments.get_mut(pipeline).and_then(|known| known.get_mut(environment)) else {
+            let Some(deployed) =
+                self.deployments.get_mut(pipeline).and_then(|known| known.get_mut(environment))
+            else {
                 continue;
             };
             for service in deployed.services.symmetric_difference(&services) {
@@ -476,7 +577,8 @@ impl Routes {
         for id in touched.rollouts {
             self.forget_ended_rollout(id);
         }
-        // What is touched and routed has changed; what is touched and not known to `versions` has gone, or never was routed.
+        // What is touched and routed has changed; what is touched and not known to `versions` has
+        // gone, or never was routed.
         for service in &touched.services {
             if let Some(version) = self.versions.get_mut(service) {
                 *version = index;
@@ -486,20 +588,33 @@ impl Routes {
         touched.services
     }
 
-    /// Services with a traffic port of either release of the deployment: one that a release drops is routed until the rollout ends.
-    fn routed_services(&self, pipeline: &PipelineName, environment: &EnvironmentName) -> BTreeSet<ServiceName> {
-        let Some(deployed) = self.deployments.get(pipeline).and_then(|known| known.get(environment)) else {
+    /// Services with a traffic port of either release of the deployment: one that a release drops
+    /// is routed until the rollout ends.
+    fn routed_services(
+        &self,
+        pipeline: &PipelineName,
+        environment: &EnvironmentName,
+    ) -> BTreeSet<ServiceName> {
+        let Some(deployed) =
+            self.deployments.get(pipeline).and_then(|known| known.get(environment))
+        else {
             return BTreeSet::new();
         };
-        let rollout = deployed.rollout.and_then(|id| self.rollouts.get(&id)).map(|rollout| &rollout.release);
+        let rollout =
+            deployed.rollout.and_then(|id| self.rollouts.get(&id)).map(|rollout| &rollout.release);
         let releases = rollout.into_iter().chain(&deployed.stable);
-        let ports = releases.filter_map(|release| self.releases.get(release)).flat_map(|ports| ports.iter());
+        let ports = releases
+            .filter_map(|release| self.releases.get(release))
+            .flat_map(|ports| ports.iter());
         ports.filter(|(_, port)| port.is_some()).map(|(service, _)| service.clone()).collect()
     }
 
     fn forget_ended_rollout(&mut self, id: RolloutId) {
         let is_unused = |rollout: &KnownRollout| {
-            let deployed = self.deployments.get(&rollout.release.pipeline).and_then(|known| known.get(&rollout.environment));
+            let deployed = self
+                .deployments
+                .get(&rollout.release.pipeline)
+                .and_then(|known| known.get(&rollout.environment));
             rollout.is_ended && deployed.is_none_or(|deployed| deployed.rollout != Some(id))
         };
         if self.rollouts.get(&id).is_some_and(is_unused) {
@@ -509,9 +624,22 @@ impl Routes {
 }
 
 fn traffic_ports(release: &Release) -> TrafficPorts {
-    release.file.service.iter().map(|(name, service)| (name.clone(), service.traffic_port().cloned())).collect()
+    release
+        .file
+        .service
+        .iter()
+        .map(|(name, service)| (name.clone(), service.traffic_port().cloned()))
+        .collect()
 }
 
-fn service_key(pipeline: &PipelineName, environment: &EnvironmentName, service: &ServiceName) -> ServiceKey {
-    ServiceKey { pipeline: pipeline.clone(), environment: environment.clone(), service: service.clone() }
+fn service_key(
+    pipeline: &PipelineName,
+    environment: &EnvironmentName,
+    service: &ServiceName,
+) -> ServiceKey {
+    ServiceKey {
+        pipeline: pipeline.clone(),
+        environment: environment.clone(),
+        service: service.clone(),
+    }
 }

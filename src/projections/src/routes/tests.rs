@@ -1,4 +1,5 @@
-//! Random histories of records, against routes that start over and against the table that is derived from state alone.
+//! Random histories of records, against routes that start over and against the table that is
+//! derived from state alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +13,17 @@ use swell_model::{
     fleet::{
         Environment, EnvironmentMembers, Target, TargetInfo,
         chunk::change_set,
-        observation::{InstanceObserved, InstanceState as Reported, Observation, Progress, Report, observation_key},
+        observation::{
+            InstanceObserved, InstanceState as Reported, Observation, Progress, Report,
+            observation_key,
+        },
     },
     ids::{EnvironmentName, ReleaseId, RolloutId, TargetName},
     pipeline_file::PipelineFile,
     release::{Release, release_key},
     rollout::{
-        Deployment, OpenRollout, Purpose, RolloutHead, RolloutState, Split, SplitPhase, assignment::StateVersion, deployment_key,
+        Deployment, OpenRollout, Purpose, RolloutHead, RolloutState, Split, SplitPhase,
+        assignment::StateVersion, deployment_key,
     },
     routing::{
         derive::route_table,
@@ -38,7 +43,10 @@ fn file(variant: u8) -> PipelineFile {
         0 => FILE.to_owned(),
         1 => FILE.replace("[service.web]", "[service.api]"),
         2 => FILE.replace("http = \"auto\" }", "http = \"auto\", admin = \"auto\" }"),
-        _ => FILE.replace("ports = { http = \"auto\" }\nhealth = { port = \"http\", http = \"/healthz\" }", ""),
+        _ => FILE.replace(
+            "ports = { http = \"auto\" }\nhealth = { port = \"http\", http = \"/healthz\" }",
+            "",
+        ),
     };
     PipelineFile::parse(&text).unwrap()
 }
@@ -76,33 +84,51 @@ impl Templates {
     }
 
     fn write(&self, tables: &mut impl Tables, operation: &Operation) {
-        let environment = |number: u8| -> EnvironmentName { name(ENVIRONMENTS[usize::from(number % 2)]) };
+        let environment =
+            |number: u8| -> EnvironmentName { name(ENVIRONMENTS[usize::from(number % 2)]) };
         match operation {
             Operation::Observe { target, instances } => {
-                let instance = |(service, release, other, port, state): &(bool, u64, bool, bool, u8)| InstanceObserved {
-                    service: name(if *service { "web" } else { "api" }),
-                    release: self.release_id(*release),
-                    environment: environment(u8::from(*other)),
-                    ports: [("http", 20_000), ("admin", 20_001)]
-                        .into_iter()
-                        .skip(usize::from(*port))
-                        .map(|(n, p)| (name(n), p))
-                        .collect(),
-                    state: [Reported::Serving, Reported::Draining, Reported::Starting, Reported::Unhealthy, Reported::Warm]
-                        [usize::from(*state) % 5],
-                    restarts: 0,
+                let instance =
+                    |(service, release, other, port, state): &(bool, u64, bool, bool, u8)| {
+                        InstanceObserved {
+                            service: name(if *service { "web" } else { "api" }),
+                            release: self.release_id(*release),
+                            environment: environment(u8::from(*other)),
+                            ports: [("http", 20_000), ("admin", 20_001)]
+                                .into_iter()
+                                .skip(usize::from(*port))
+                                .map(|(n, p)| (name(n), p))
+                                .collect(),
+                            state: [
+                                Reported::Serving,
+                                Reported::Draining,
+                                Reported::Starting,
+                                Reported::Unhealthy,
+                                Reported::Warm,
+                            ][usize::from(*state) % 5],
+                            restarts: 0,
+                        }
+                    };
+                let report = Report {
+                    instances: instances.iter().map(instance).collect(),
+                    ..self.observation.report.clone()
                 };
-                let report = Report { instances: instances.iter().map(instance).collect(), ..self.observation.report.clone() };
-                tables.put(&Observation { target: *target, report, ..self.observation.clone() }).unwrap();
+                tables
+                    .put(&Observation { target: *target, report, ..self.observation.clone() })
+                    .unwrap();
             }
-            Operation::Forget { target } => tables.delete::<Observation>(&observation_key(&name("shop"), *target)).unwrap(),
+            Operation::Forget { target } => {
+                tables.delete::<Observation>(&observation_key(&name("shop"), *target)).unwrap()
+            }
             Operation::Target { target, zone } => {
                 let info = TargetInfo { zone: zone.to_string(), ..info(*target) };
                 tables.put(&Target { index: *target, info, ..self.target.clone() }).unwrap();
             }
             Operation::RemoveTarget { target } => tables.delete::<Target>(&key(*target)).unwrap(),
             Operation::Members { environment: number, members } => {
-                let members = RoaringBitmap::from_iter((0..TARGETS).filter(|target| members & (1 << target) != 0));
+                let members = RoaringBitmap::from_iter(
+                    (0..TARGETS).filter(|target| members & (1 << target) != 0),
+                );
                 set_members(tables, &environment(*number), &members);
             }
             Operation::RemoveEnvironment { environment: number } => {
@@ -110,21 +136,42 @@ impl Templates {
                 tables.delete::<Environment>(&key(environment(*number).as_str())).unwrap();
             }
             Operation::Deploy { environment: number, stable, release } => {
-                let rollout = release.map(|release| self.rollout_of(*number, release, RolloutState::Deploying));
+                let rollout = release
+                    .map(|release| self.rollout_of(*number, release, RolloutState::Deploying));
                 rollout.iter().for_each(|rollout| put_rollout(tables, rollout));
                 let stable = stable.map(|release| self.release_id(release));
-                let split = stable.clone().zip(rollout.as_ref()).map(|(old, rollout)| split(old, rollout.release.clone()));
-                let (environment, rollout) = (environment(*number), rollout.map(|rollout| rollout.id));
-                tables.put(&Deployment { environment, stable, rollout, split, ..self.deployment.clone() }).unwrap();
+                let split = stable
+                    .clone()
+                    .zip(rollout.as_ref())
+                    .map(|(old, rollout)| split(old, rollout.release.clone()));
+                let (environment, rollout) =
+                    (environment(*number), rollout.map(|rollout| rollout.id));
+                tables
+                    .put(&Deployment {
+                        environment,
+                        stable,
+                        rollout,
+                        split,
+                        ..self.deployment.clone()
+                    })
+                    .unwrap();
             }
             Operation::EndRollout { environment: number, release } => {
                 put_rollout(tables, &self.rollout_of(*number, *release, RolloutState::Deployed));
             }
             Operation::RemoveDeployment { environment: number } => {
-                tables.delete::<Deployment>(&deployment_key(&environment(*number), &name("shop"))).unwrap();
+                tables
+                    .delete::<Deployment>(&deployment_key(&environment(*number), &name("shop")))
+                    .unwrap();
             }
             Operation::Release { release, variant } => {
-                tables.put(&Release { id: self.release_id(*release), file: file(*variant), ..self.release.clone() }).unwrap();
+                tables
+                    .put(&Release {
+                        id: self.release_id(*release),
+                        file: file(*variant),
+                        ..self.release.clone()
+                    })
+                    .unwrap();
             }
             Operation::RemoveRelease { release } => {
                 tables.delete::<Release>(&release_key(&self.release_id(*release))).unwrap();
@@ -134,7 +181,10 @@ impl Templates {
 
     fn rollout_of(&self, environment: u8, release: u64, state: RolloutState) -> RolloutHead {
         let (number, release) = (u64::from(environment % 2), self.release_id(release));
-        let (id, environment) = (RolloutId(10 * number + release.number), name(ENVIRONMENTS[usize::from(environment % 2)]));
+        let (id, environment) = (
+            RolloutId(10 * number + release.number),
+            name(ENVIRONMENTS[usize::from(environment % 2)]),
+        );
         RolloutHead { id, environment, release, state, ..self.rollout.clone() }
     }
 }
@@ -164,7 +214,11 @@ fn set_members(tables: &mut impl Tables, environment: &EnvironmentName, members:
 fn put_rollout(tables: &mut impl Tables, rollout: &RolloutHead) {
     tables.put(rollout).unwrap();
     let open = OpenRollout::of(rollout);
-    if rollout.state.is_end() { tables.delete::<OpenRollout>(&open.key()).unwrap() } else { tables.put(&open).unwrap() }
+    if rollout.state.is_end() {
+        tables.delete::<OpenRollout>(&open.key()).unwrap()
+    } else {
+        tables.put(&open).unwrap()
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -296,7 +350,8 @@ proptest! {
         prop_assert!(!gateway.step(&routes));
         prop_assert_eq!(gateway.table.hash(), routes.table().hash());
         prop_assert_eq!(gateway.session.applied_routes(), routes.state_version());
-        // A session that begins with these routes is sent nothing, also by a server that started over.
+        // A session that begins with these routes is sent nothing, also by a server that started
+        // over.
         let mut again = Gateway::connect(gateway.table.clone());
         prop_assert!(!again.step(&Routes::from_tables(&tables, routes.state_version().index).unwrap()));
     }
@@ -325,20 +380,34 @@ fn large(count: u32) -> (Templates, Routes) {
     for target in 0..count {
         let zone = if target % 4 == 3 { 'b' } else { 'a' };
         templates.write(&mut recording, &Operation::Target { target, zone });
-        templates.write(&mut recording, &Operation::Observe { target, instances: vec![(true, 0, false, false, 0)] });
+        templates.write(
+            &mut recording,
+            &Operation::Observe { target, instances: vec![(true, 0, false, false, 0)] },
+        );
     }
     set_members(&mut recording, &templates.environment.name, &(0..count).collect());
-    routes.update(&AppliedBatch { index: 101, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
+    routes
+        .update(
+            &AppliedBatch { index: 101, changes: recording.into_changes(), events: Vec::new() },
+            &tables,
+        )
+        .unwrap();
     (templates, routes)
 }
 
 fn names(table: &RouteTable, zone: &str) -> BTreeSet<TargetName> {
     let instances = table.services().values().flat_map(|route| route.releases.values().flatten());
-    instances.filter(|instance| instance.zone == zone).map(|instance| instance.target.clone()).collect()
+    instances
+        .filter(|instance| instance.zone == zone)
+        .map(|instance| instance.target.clone())
+        .collect()
 }
 
 fn first_table(routes: &Routes, gateway: &str, zone: &str) -> RouteTable {
-    let hello = GatewayHello { gateway: GatewayId(gateway.to_owned()), ..hello(zone, &RouteTable::default()) };
+    let hello = GatewayHello {
+        gateway: GatewayId(gateway.to_owned()),
+        ..hello(zone, &RouteTable::default())
+    };
     match GatewayRoutes::new(&hello).next(routes) {
         Step::Send(update) => RouteTable::default().updated(update).unwrap(),
         other => panic!("{other:?}"),
@@ -363,13 +432,28 @@ fn wave_gets_the_share_of_a_gateways_instances_that_it_has_of_the_fleet() {
     let mut tables = MemoryTables::new();
     let mut recording = RecordingTables::new(&mut tables);
     for target in 0..400 {
-        templates.write(&mut recording, &Operation::Observe { target, instances: vec![(true, 1, false, false, 0)] });
+        templates.write(
+            &mut recording,
+            &Operation::Observe { target, instances: vec![(true, 1, false, false, 0)] },
+        );
     }
-    routes.update(&AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
+    routes
+        .update(
+            &AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() },
+            &tables,
+        )
+        .unwrap();
     for zone in ["a", "nowhere"] {
         let table = first_table(&routes, "edge-1", zone);
-        let counts: Vec<usize> = table.services().values().flat_map(|route| route.releases.values().map(Vec::len)).collect();
-        assert!(matches!(counts[..], [old, new @ 10..=30] if old + new == 200), "a tenth is new, and the gateway has {counts:?}");
+        let counts: Vec<usize> = table
+            .services()
+            .values()
+            .flat_map(|route| route.releases.values().map(Vec::len))
+            .collect();
+        assert!(
+            matches!(counts[..], [old, new @ 10..=30] if old + new == 200),
+            "a tenth is new, and the gateway has {counts:?}"
+        );
     }
 }
 
@@ -378,14 +462,31 @@ fn every_gateway_has_the_canary_and_an_instance_that_is_not_lost() {
     let (templates, mut routes) = large(4000);
     let mut tables = MemoryTables::new();
     let mut recording = RecordingTables::new(&mut tables);
-    templates.write(&mut recording, &Operation::Observe { target: 7, instances: vec![(true, 1, false, false, 0)] });
-    routes.update(&AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
+    templates.write(
+        &mut recording,
+        &Operation::Observe { target: 7, instances: vec![(true, 1, false, false, 0)] },
+    );
+    routes
+        .update(
+            &AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() },
+            &tables,
+        )
+        .unwrap();
     routes.set_lost_targets(&(1..4000).collect());
     for gateway in 0..5 {
         let table = first_table(&routes, &format!("edge-{gateway}"), "nowhere");
-        let instances: Vec<_> = table.services().values().flat_map(|route| route.releases.values().flatten()).collect();
-        let is_lost = |target| instances.iter().find(|instance| instance.target == info(target).name).map(|found| found.is_lost);
-        assert_eq!((instances.len(), is_lost(0), is_lost(7)), (INSTANCES_MAX, Some(false), Some(true)));
+        let instances: Vec<_> =
+            table.services().values().flat_map(|route| route.releases.values().flatten()).collect();
+        let is_lost = |target| {
+            instances
+                .iter()
+                .find(|instance| instance.target == info(target).name)
+                .map(|found| found.is_lost)
+        };
+        assert_eq!(
+            (instances.len(), is_lost(0), is_lost(7)),
+            (INSTANCES_MAX, Some(false), Some(true))
+        );
     }
 }
 
@@ -396,14 +497,26 @@ fn gateway_of_a_large_fleet_gets_the_old_instances_that_run_beside_its_new_ones(
     let mut recording = RecordingTables::new(&mut tables);
     let (old, new) = (templates.release_id(0), templates.release_id(1));
     let split = Some(split(old.clone(), new.clone()));
-    recording.put(&Deployment { stable: Some(old.clone()), split, ..templates.deployment.clone() }).unwrap();
+    recording
+        .put(&Deployment { stable: Some(old.clone()), split, ..templates.deployment.clone() })
+        .unwrap();
     let instances = vec![(true, 1, false, false, 0), (true, 0, false, false, 4)];
-    (0..1000).for_each(|target| templates.write(&mut recording, &Operation::Observe { target, instances: instances.clone() }));
-    routes.update(&AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
+    (0..1000).for_each(|target| {
+        templates
+            .write(&mut recording, &Operation::Observe { target, instances: instances.clone() })
+    });
+    routes
+        .update(
+            &AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() },
+            &tables,
+        )
+        .unwrap();
 
     let table = first_table(&routes, "edge-1", "a");
     let route = &table.services()[&"shop/production/web".parse().unwrap()];
-    let targets = |release| -> BTreeSet<_> { route.releases[release].iter().map(|instance| instance.target.clone()).collect() };
+    let targets = |release| -> BTreeSet<_> {
+        route.releases[release].iter().map(|instance| instance.target.clone()).collect()
+    };
     let (old, new) = (targets(&old), targets(&new));
     assert_eq!((new.len(), old.len()), (INSTANCES_MAX, 2 * INSTANCES_MAX));
     assert!(new.is_subset(&old));
@@ -421,9 +534,14 @@ fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_applied() {
         index += 1;
         let mut recording = RecordingTables::new(&mut tables);
         templates.write(&mut recording, &Operation::Observe { target, instances: Vec::new() });
-        routes.update(&AppliedBatch { index, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
-        let is_used =
-            names(&gateway.table, "a").contains(&info(target).name) || names(&gateway.table, "b").contains(&info(target).name);
+        routes
+            .update(
+                &AppliedBatch { index, changes: recording.into_changes(), events: Vec::new() },
+                &tables,
+            )
+            .unwrap();
+        let is_used = names(&gateway.table, "a").contains(&info(target).name)
+            || names(&gateway.table, "b").contains(&info(target).name);
         let is_sent = gateway.step(&routes);
         assert!(is_sent || !is_used, "web-{target} is gone and the gateway was sent nothing");
         sent += usize::from(is_sent);
@@ -431,7 +549,11 @@ fn change_outside_a_gateways_subset_is_not_sent_and_counts_as_applied() {
         assert_eq!(gateway.session.applied_routes(), routes.state_version());
         if target == 99 {
             assert!(
-                sent <= used.iter().filter(|name| (0..100).any(|gone| info(gone).name == **name)).count() + 40,
+                sent <= used
+                    .iter()
+                    .filter(|name| (0..100).any(|gone| info(gone).name == **name))
+                    .count()
+                    + 40,
                 "{sent} updates"
             );
         }
@@ -449,14 +571,20 @@ fn gateway_that_is_ahead_of_its_server_is_left_alone() {
     };
     assert_eq!(ahead(1, 102).next(&routes), Step::Stale);
     assert_eq!(ahead(2, 1).next(&routes), Step::Stale);
-    assert!(matches!(ahead(0, 500).next(&routes), Step::Send(_)), "the cluster was restored: its log counts anew");
+    assert!(
+        matches!(ahead(0, 500).next(&routes), Step::Send(_)),
+        "the cluster was restored: its log counts anew"
+    );
 }
 
 #[test]
 fn gateway_is_sent_only_services_that_it_serves() {
     let (_, routes) = large(10);
     let only = |service: &str| ServedServices::Only(BTreeSet::from([service.parse().unwrap()]));
-    let begin = |serves| GatewayRoutes::new(&GatewayHello { serves, ..hello("a", &RouteTable::default()) }).next(&routes);
+    let begin = |serves| {
+        GatewayRoutes::new(&GatewayHello { serves, ..hello("a", &RouteTable::default()) })
+            .next(&routes)
+    };
     let Step::Send(update) = begin(only("shop/production/web")) else { panic!("nothing sent") };
     assert_eq!(update.services.len(), 1);
     let Step::Send(update) = begin(only("shop/staging/web")) else { panic!("nothing sent") };
@@ -467,11 +595,17 @@ fn gateway_is_sent_only_services_that_it_serves() {
 fn route_has_the_instances_of_members_alone_however_those_are_scattered() {
     let (templates, mut routes) = large(6000);
     // Single targets, and runs of several lengths; so many that the bitmap is dense.
-    let members: RoaringBitmap = (0..6000).filter(|target| target % 7 != 0 && target % 11 != 0 || *target > 5000).collect();
+    let members: RoaringBitmap =
+        (0..6000).filter(|target| target % 7 != 0 && target % 11 != 0 || *target > 5000).collect();
     let mut tables = MemoryTables::new();
     let mut recording = RecordingTables::new(&mut tables);
     set_members(&mut recording, &templates.environment.name, &members);
-    routes.update(&AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() }, &tables).unwrap();
+    routes
+        .update(
+            &AppliedBatch { index: 102, changes: recording.into_changes(), events: Vec::new() },
+            &tables,
+        )
+        .unwrap();
     let route = routes.route(&"shop/production/web".parse().unwrap(), |_, _| {}).unwrap();
     let routed = route.releases.into_values().flatten().map(|instance| instance.target);
     assert!(routed.eq(members.iter().map(|target| info(target).name)));
@@ -484,10 +618,24 @@ fn cordoned_target_is_left_out_while_another_serves() {
     let mut tables = MemoryTables::new();
     for (index, routed) in [(0, 2), (1, 1), (2, 3)] {
         let mut recording = RecordingTables::new(&mut tables);
-        recording.put(&Target { cordoned: Some("disk".into()), info: info(index), index, ..templates.target.clone() }).unwrap();
-        let batch = AppliedBatch { index: 102 + u64::from(index), changes: recording.into_changes(), events: Vec::new() };
+        recording
+            .put(&Target {
+                cordoned: Some("disk".into()),
+                info: info(index),
+                index,
+                ..templates.target.clone()
+            })
+            .unwrap();
+        let batch = AppliedBatch {
+            index: 102 + u64::from(index),
+            changes: recording.into_changes(),
+            events: Vec::new(),
+        };
         assert!(routes.update(&batch, &tables).unwrap().contains(&service));
-        assert_eq!(routes.route(&service, |_, _| {}).unwrap().releases.values().flatten().count(), routed);
+        assert_eq!(
+            routes.route(&service, |_, _| {}).unwrap().releases.values().flatten().count(),
+            routed
+        );
     }
 }
 
@@ -499,10 +647,17 @@ fn lost_target_is_left_out_while_another_serves() {
         let route = routes.route(&service, |_, _| {}).unwrap();
         route.releases.values().flatten().map(|instance| instance.target.to_string()).collect()
     };
-    assert_eq!(routes.set_lost_targets(&RoaringBitmap::from([1])), BTreeSet::from([service.clone()]));
+    assert_eq!(
+        routes.set_lost_targets(&RoaringBitmap::from([1])),
+        BTreeSet::from([service.clone()])
+    );
     assert_eq!(targets(&routes), ["web-0", "web-2"]);
     routes.set_lost_targets(&(0..3).collect());
-    assert_eq!(targets(&routes), ["web-0", "web-1", "web-2"], "all agents are silent, which the services need not be");
+    assert_eq!(
+        targets(&routes),
+        ["web-0", "web-1", "web-2"],
+        "all agents are silent, which the services need not be"
+    );
     routes.set_lost_targets(&RoaringBitmap::new());
     assert_eq!(targets(&routes).len(), 3);
     assert!(routes.set_lost_targets(&RoaringBitmap::new()).is_empty());
@@ -529,7 +684,12 @@ fn target_changes_no_service_of_an_environment_that_it_is_not_in() {
         routes.update(&batch, &tables).unwrap().iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     let stable = Some(templates.release.id.clone());
-    let staging = Deployment { environment: name("staging"), stable, rollout: None, ..templates.deployment.clone() };
+    let staging = Deployment {
+        environment: name("staging"),
+        stable,
+        rollout: None,
+        ..templates.deployment.clone()
+    };
     assert_eq!(update(102, &|tables| tables.put(&staging).unwrap()), ["shop/staging/web"]);
     let cordoned = Target { cordoned: Some("disk".into()), ..templates.target.clone() };
     assert_eq!(update(103, &|tables| tables.put(&cordoned).unwrap()), ["shop/production/web"]);

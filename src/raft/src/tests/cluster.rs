@@ -1,4 +1,5 @@
-//! Three servers: they elect, replicate, survive the loss of the leader, and bring a laggard forward with a snapshot.
+//! Three servers: they elect, replicate, survive the loss of the leader, and bring a laggard
+//! forward with a snapshot.
 
 use std::{collections::BTreeMap, future::ready, path::PathBuf};
 
@@ -50,7 +51,13 @@ impl Cluster {
     }
 
     async fn open(dir: &Path, tune: fn(Options) -> Options) -> Self {
-        let mut cluster = Self { network: Network::new(4), nodes: BTreeMap::new(), path: dir.to_owned(), tune, _dir: None };
+        let mut cluster = Self {
+            network: Network::new(4),
+            nodes: BTreeMap::new(),
+            path: dir.to_owned(),
+            tune,
+            _dir: None,
+        };
         let (addresses, is_new) = (cluster.network.addresses(), !dir.join("1").exists());
         if is_new {
             Node::found(&cluster.options(1), addresses[&1].as_str()).await.unwrap();
@@ -62,7 +69,9 @@ impl Cluster {
             } else {
                 // The log has the ports of another process.
                 let peers = cluster.nodes[&id].peers().unwrap();
-                addresses.iter().for_each(|(server, address)| peers.redirect(*server, address.clone()));
+                addresses
+                    .iter()
+                    .for_each(|(server, address)| peers.redirect(*server, address.clone()));
             }
         }
         cluster
@@ -70,13 +79,23 @@ impl Cluster {
 
     pub fn options(&self, id: u64) -> Options {
         let options = Options::new(self.path.join(id.to_string()), id);
-        (self.tune)(Options { election_timeout_min: ELECTION_TIMEOUT, propose_timeout: WAIT_MAX, ..options })
+        (self.tune)(Options {
+            election_timeout_min: ELECTION_TIMEOUT,
+            propose_timeout: WAIT_MAX,
+            ..options
+        })
     }
 
     /// Makes a server that runs a voter.
     pub async fn add(&self, server: u64) {
-        self.change(MembersChange::AddLearner { server, address: self.network.addresses()[&server].clone() }).await;
-        let has_log = |node: &Node| node.local_members().servers.get(&server).is_some_and(|member| member.matched.is_some());
+        self.change(MembersChange::AddLearner {
+            server,
+            address: self.network.addresses()[&server].clone(),
+        })
+        .await;
+        let has_log = |node: &Node| {
+            node.local_members().servers.get(&server).is_some_and(|member| member.matched.is_some())
+        };
         eventually("the learner has the log", || self.nodes.values().any(has_log)).await;
         self.change(MembersChange::Promote(server)).await;
     }
@@ -88,13 +107,19 @@ impl Cluster {
 
     /// Cuts a server off, and waits until no message of consensus passes.
     pub async fn cut(&self, id: u64) {
-        let pairs: Vec<_> = self.others(id).into_iter().flat_map(|other| [(id, other), (other, id)]).collect();
+        let pairs: Vec<_> =
+            self.others(id).into_iter().flat_map(|other| [(id, other), (other, id)]).collect();
         pairs.iter().for_each(|(from, to)| self.network.refuse(*from, *to));
         for (from, to) in pairs {
             let peers = self.nodes[&from].peers().unwrap();
             let refused = async {
                 while !peers.call(to, &CLOCK, &()).await.is_err_and(|error| {
-                    matches!(error, PeerError::Unreachable { .. } | PeerError::Refused { .. } | PeerError::Unsupported { .. })
+                    matches!(
+                        error,
+                        PeerError::Unreachable { .. }
+                            | PeerError::Refused { .. }
+                            | PeerError::Unsupported { .. }
+                    )
                 }) {
                     sleep(Duration::from_millis(10)).await;
                 }
@@ -127,7 +152,10 @@ impl Cluster {
     pub async fn agrees_on(&self, name: &str) {
         self.all_have(name).await;
         let all: Vec<_> = self.nodes.values().map(|node| names(&node.view())).collect();
-        assert!(all.windows(2).all(|pair| pair[0] == pair[1]), "the servers' states differ: {all:?}");
+        assert!(
+            all.windows(2).all(|pair| pair[0] == pair[1]),
+            "the servers' states differ: {all:?}"
+        );
     }
 
     /// The leader that the nodes other than `without` agree on.
@@ -135,8 +163,11 @@ impl Cluster {
         let mut found = None;
         eventually("a leader", || {
             let others = self.nodes.iter().filter(|(id, _)| Some(**id) != without);
-            let leaders: Vec<_> = others.map(|(_, node)| node.leadership().borrow().leader).collect();
-            found = leaders[0].filter(|leader| Some(*leader) != without && leaders.iter().all(|other| *other == Some(*leader)));
+            let leaders: Vec<_> =
+                others.map(|(_, node)| node.leadership().borrow().leader).collect();
+            found = leaders[0].filter(|leader| {
+                Some(*leader) != without && leaders.iter().all(|other| *other == Some(*leader))
+            });
             found.is_some_and(|leader| self.nodes[&leader].leadership().borrow().is_leader)
         })
         .await;
@@ -169,7 +200,10 @@ impl Cluster {
 
     pub async fn all_have(&self, name: &str) {
         for (id, node) in &self.nodes {
-            eventually(&format!("{name} on {id}"), || names(&node.view()).contains(&name.to_owned())).await;
+            eventually(&format!("{name} on {id}"), || {
+                names(&node.view()).contains(&name.to_owned())
+            })
+            .await;
         }
     }
 
@@ -193,7 +227,8 @@ async fn returning_leader_that_was_cut_off_deposes_nobody() {
     let cut_off = &cluster.nodes[&first];
     let reader = cut_off.clone();
     let read = tokio::spawn(async move { names(&reader.linearizable_view().await.unwrap()) });
-    let minority = tokio::time::timeout(Duration::from_secs(3), cut_off.propose(create("minority"))).await;
+    let minority =
+        tokio::time::timeout(Duration::from_secs(3), cut_off.propose(create("minority"))).await;
     assert!(!matches!(minority, Ok(Ok(_))), "the minority agrees on nothing");
     eventually("it knows that it is cut off", || !*cut_off.in_touch().borrow()).await;
     assert!(*leader.in_touch().borrow() && !read.is_finished());
@@ -207,11 +242,20 @@ async fn returning_leader_that_was_cut_off_deposes_nobody() {
     applied(&leader, "three").await;
     cluster.all_have("three").await;
     let (now, _) = cluster.leader(None).await;
-    assert_eq!((now, leader.leadership().borrow().term), (second, term), "its return deposes nobody");
-    assert!(cluster.nodes.values().all(|node| !names(&node.view()).contains(&"minority".to_owned())));
+    assert_eq!(
+        (now, leader.leadership().borrow().term),
+        (second, term),
+        "its return deposes nobody"
+    );
+    assert!(
+        cluster.nodes.values().all(|node| !names(&node.view()).contains(&"minority".to_owned()))
+    );
 
     leader.transfer_leadership(first).await.unwrap();
-    eventually("the leadership is handed over", || cluster.nodes[&first].leadership().borrow().is_leader).await;
+    eventually("the leadership is handed over", || {
+        cluster.nodes[&first].leadership().borrow().is_leader
+    })
+    .await;
     applied(&cluster.nodes[&first], "four").await;
     cluster.all_have("four").await;
     cluster.stop().await;
@@ -228,7 +272,10 @@ async fn server_that_was_away_for_long_catches_up_with_a_snapshot() {
     assert_eq!(names(&cluster.nodes[&away].view()), names(&leader.view()));
     // Views show an event before followers are told of it.
     let (published, expected) = (cluster.nodes[&away].last_event(), leader.last_event());
-    eventually("followers are told of the newest event", || *published.borrow() == *expected.borrow()).await;
+    eventually("followers are told of the newest event", || {
+        *published.borrow() == *expected.borrow()
+    })
+    .await;
     assert_eq!(names(&was), ["before"], "who read the former state still does");
     drop(was);
     applied(&leader, "after").await;
@@ -258,10 +305,13 @@ async fn events_of_a_server_that_has_diverged_are_not_fetched() {
         head = event.chain_hash();
     }
     // The other one cannot say where its chain ends, and is asked all the same.
-    let [diverged, unsure] = cluster.others(away).map(|server| cluster.nodes[&server].peers().unwrap());
+    let [diverged, unsure] =
+        cluster.others(away).map(|server| cluster.nodes[&server].peers().unwrap());
     unsure.answer(&CHAIN_HEAD, |_, _| ready(None));
     diverged.answer(&CHAIN_HEAD, move |_, _| ready(Some(head)));
-    diverged.answer(&EVENTS, move |_, after| ready(Some(other.iter().filter(|event| event.seq > after).cloned().collect())));
+    diverged.answer(&EVENTS, move |_, after| {
+        ready(Some(other.iter().filter(|event| event.seq > after).cloned().collect()))
+    });
     cluster.network.heal();
     cluster.all_have("r99").await;
     let ours = || cluster.nodes[&away].events().range(EventSeq::default(), 1000).unwrap();
@@ -282,7 +332,10 @@ async fn events_after_a_gap_of_the_other_servers_are_fetched() {
     cluster.network.heal();
     cluster.all_have("r99").await;
     let ours = cluster.nodes[&away].events();
-    eventually("they are fetched", || ours.range(all[20].seq, 1000).is_ok_and(|later| later.starts_with(&all[21..]))).await;
+    eventually("they are fetched", || {
+        ours.range(all[20].seq, 1000).is_ok_and(|later| later.starts_with(&all[21..]))
+    })
+    .await;
     assert_eq!(Vec::from_iter(ours.missing().iter().map(|gap| gap.up_to)), [all[20].seq]);
     drop(ours);
     cluster.stop().await;
@@ -303,7 +356,8 @@ async fn events_that_nobody_has_are_not_waited_for_when_a_server_falls_silent() 
     cluster.network.heal();
     cluster.all_have("r99").await;
     eventually("it misses events", || !cluster.nodes[&away].events().missing().is_empty()).await;
-    let is_waited_for = |cluster: &Cluster| cluster.nodes[&away].events().is_fetching_after(EventSeq::default());
+    let is_waited_for =
+        |cluster: &Cluster| cluster.nodes[&away].events().is_fetching_after(EventSeq::default());
     eventually("readers go on without them", || !is_waited_for(&cluster)).await;
     cluster.kill(silent).await;
     let before = *asked.borrow();
@@ -354,7 +408,9 @@ async fn events_around_one_that_was_altered_are_not_given_up() {
 async fn assert_events_are_waited_for(answer: impl FnOnce(Vec<Event>) -> Option<Vec<Event>>) {
     let cluster = Cluster::start().await;
     let (away, asked) = (cluster.leave_one_behind().await, tokio::sync::watch::Sender::new(0));
-    let answer = answer(cluster.leader(Some(away)).await.1.events().range(EventSeq::default(), 1000).unwrap());
+    let answer = answer(
+        cluster.leader(Some(away)).await.1.events().range(EventSeq::default(), 1000).unwrap(),
+    );
     for server in cluster.others(away) {
         let (asked, answer) = (asked.clone(), answer.clone());
         cluster.nodes[&server].peers().unwrap().answer(&EVENTS, move |_, _| {
@@ -369,7 +425,8 @@ async fn assert_events_are_waited_for(answer: impl FnOnce(Vec<Event>) -> Option<
     cluster.stop().await;
 }
 
-/// With a leader that resumed its term, the follower would keep `unsynced` where the others have `next`: two states, unnoticed.
+/// With a leader that resumed its term, the follower would keep `unsynced` where the others have
+/// `next`: two states, unnoticed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_killed_before_its_own_sync_does_not_reuse_a_term_and_index() {
     let mut cluster = Cluster::start().await;
@@ -381,7 +438,8 @@ async fn leader_killed_before_its_own_sync_does_not_reuse_a_term_and_index() {
     leader.writer_gate().set(Passage::Held);
     let last = cluster.nodes[&holder].status().last_log;
     let proposing = tokio::spawn(async move { leader.propose(create("unsynced")).await.map(drop) });
-    eventually("a follower holds the entry", || cluster.nodes[&holder].status().last_log > last).await;
+    eventually("a follower holds the entry", || cluster.nodes[&holder].status().last_log > last)
+        .await;
     cluster.kill(first).await;
     assert!(proposing.await.unwrap().is_err(), "nobody was told that it is safe");
 
@@ -408,17 +466,24 @@ async fn follower_killed_with_state_ahead_of_its_log_starts_again() {
     }
     eventually("it has a snapshot, and the whole log", || {
         let members = leader.local_members();
-        cluster.nodes[&slow].status().snapshot.is_some() && members.servers[&slow].matched == Some(members.last_index)
+        cluster.nodes[&slow].status().snapshot.is_some()
+            && members.servers[&slow].matched == Some(members.last_index)
     })
     .await;
     cluster.nodes[&slow].writer_gate().set(Passage::Held);
     applied(&leader, "quorum").await;
     let node = cluster.nodes[&slow].clone();
-    eventually("it applies what the others made safe", || names(&node.view()).contains(&"quorum".to_owned())).await;
+    eventually("it applies what the others made safe", || {
+        names(&node.view()).contains(&"quorum".to_owned())
+    })
+    .await;
     drop(node);
     cluster.kill(slow).await;
     cluster.restart(slow).await;
-    assert!(cluster.nodes[&slow].status().snapshot >= cluster.nodes[&slow].purged(), "it could not bring another forward");
+    assert!(
+        cluster.nodes[&slow].status().snapshot >= cluster.nodes[&slow].purged(),
+        "it could not bring another forward"
+    );
     applied(&leader, "after").await;
     cluster.agrees_on("after").await;
     cluster.stop().await;
@@ -426,7 +491,8 @@ async fn follower_killed_with_state_ahead_of_its_log_starts_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_whose_port_refuses_is_replaced_before_the_election_timeout() {
-    let mut cluster = Cluster::tuned(|options| Options { election_timeout_min: 2 * WAIT_MAX, ..options }).await;
+    let mut cluster =
+        Cluster::tuned(|options| Options { election_timeout_min: 2 * WAIT_MAX, ..options }).await;
     let (first, _) = cluster.leader(None).await;
     let [leaving, successor] = cluster.others(first);
     applied(&cluster.nodes[&first], "before").await;

@@ -23,7 +23,8 @@ fn options(dir: &Path) -> Options {
     Options { snapshot_every_entries: 20, keep_entries: 5, ..Options::new(dir, 1) }
 }
 
-/// Not a test: what the others start in a process of its own. Proposes, and prints what was acknowledged.
+/// Not a test: what the others start in a process of its own. Proposes, and prints what was
+/// acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "is started by the tests of kills"]
 async fn child() {
@@ -83,7 +84,11 @@ fn acknowledged(mut child: Child, kill_after: usize) -> Vec<String> {
         }
     }
     let status = child.wait().unwrap();
-    assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(9), "it was killed, it did not fail: {status}");
+    assert_eq!(
+        std::os::unix::process::ExitStatusExt::signal(&status),
+        Some(9),
+        "it was killed, it did not fail: {status}"
+    );
     names
 }
 
@@ -117,7 +122,10 @@ fn assert_events_lead_to(node: &Node, view: &View) {
         }
         count += events.len() as u64;
     }
-    assert!(cursor >= cluster.last_event && count >= cluster.event_count, "events are missing after {cursor}");
+    assert!(
+        cursor >= cluster.last_event && count >= cluster.event_count,
+        "events are missing after {cursor}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -126,10 +134,13 @@ async fn server_killed_at_random_moments_keeps_what_it_acknowledged() {
     let mut all = Vec::new();
     let mut random = u64::from(std::process::id());
     for round in 0..KILLS {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        random =
+            random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let kill_after = 1 + (random >> 33) as usize % 60;
         let child = spawn(dir.path(), &round.to_string(), None);
-        all.extend(tokio::task::spawn_blocking(move || acknowledged(child, kill_after)).await.unwrap());
+        all.extend(
+            tokio::task::spawn_blocking(move || acknowledged(child, kill_after)).await.unwrap(),
+        );
         if round % 5 == 4 {
             assert_there(dir.path(), &all).await;
         }
@@ -155,12 +166,14 @@ async fn server_killed_around_every_sync_keeps_what_it_acknowledged() {
     ];
     for (round, point) in points.into_iter().enumerate() {
         let child = spawn(dir.path(), &round.to_string(), Some(point));
-        let names = tokio::task::spawn_blocking(move || acknowledged(child, usize::MAX)).await.unwrap();
+        let names =
+            tokio::task::spawn_blocking(move || acknowledged(child, usize::MAX)).await.unwrap();
         println!("{point}: died after {} acknowledged commands", names.len());
         all.extend(names);
         assert_there(dir.path(), &all).await;
     }
-    // A snapshot takes the place of state, and the process dies just before and just after it counts.
+    // A snapshot takes the place of state, and the process dies just before and just after it
+    // counts.
     for point in ["storage::before_install", "storage::after_install"] {
         std::fs::remove_dir_all(dir.path().join("state")).unwrap();
         let child = spawn(dir.path(), point.rsplit('_').next().unwrap(), Some(point));

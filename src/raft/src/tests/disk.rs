@@ -43,7 +43,10 @@ async fn damaged_or_cut_log_is_refused_by_folder_name() {
     fs::write(&path, &good[..good.len() / 2]).unwrap();
     let cut = refused(dir.path()).await.to_string();
     assert!(cut.contains(&folder) && cut.contains("acknowledged entries are missing"), "{cut}");
-    assert!(cut.contains("move this server's data folder aside"), "it never advises to delete data: {cut}");
+    assert!(
+        cut.contains("move this server's data folder aside"),
+        "it never advises to delete data: {cut}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -71,10 +74,14 @@ impl Disk {
     fn new(mebibytes: u32) -> Option<Self> {
         let dir = TempDir::new().unwrap();
         let size = format!("size={mebibytes}m");
-        match mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some(size.as_str())) {
+        match mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some(size.as_str()))
+        {
             Ok(()) => Some(Self(dir)),
             Err(error) => {
-                assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: mount: {error}");
+                assert!(
+                    std::env::var_os("CI").is_none(),
+                    "in CI nothing is skipped: mount: {error}"
+                );
                 eprintln!("SKIPPED: a full disk cannot be tried without root: mount: {error}");
                 None
             }
@@ -100,7 +107,9 @@ fn fill(path: &Path, mebibytes_left: u64) {
 
 /// A command that is rejected, but takes up 400 kB in the log, also once that is compressed.
 fn large() -> Proposal {
-    let default_branch = (0..6250_u32).map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex()).collect();
+    let default_branch = (0..6250_u32)
+        .map(|number| swell_model::digest::Digest::of(&number.to_le_bytes()).hex())
+        .collect();
     let action = RepositoryAction::Create { name: "kept-0".parse().unwrap(), default_branch };
     Proposal::new(action, Principal::new(Role::Developer, "ada"))
 }
@@ -121,7 +130,9 @@ async fn full_disk_stops_the_server_until_there_is_space() {
             Err(error) => panic!("{error}"),
         }
         match node.propose(large()).await {
-            Err(ProposeError::Rejected(_)) => assert!(kept.len() < 1000, "the disk does not fill up"),
+            Err(ProposeError::Rejected(_)) => {
+                assert!(kept.len() < 1000, "the disk does not fill up")
+            }
             Err(ProposeError::Stopped(why)) => break why,
             other => panic!("{other:?}"),
         }
@@ -130,7 +141,11 @@ async fn full_disk_stops_the_server_until_there_is_space() {
     assert!(why.contains("disk is full") && why.contains("free some space"), "{why}");
     assert!(is_stopped(&node.propose(create("late")).await));
     let reason = tokio::time::timeout(WAIT_MAX, node.stopped()).await;
-    assert_eq!(reason.as_deref(), Ok(why.as_str()), "whoever runs the process hears of it, and can end it");
+    assert_eq!(
+        reason.as_deref(),
+        Ok(why.as_str()),
+        "whoever runs the process hears of it, and can end it"
+    );
     assert_eq!(node.status().stopped, Some(why));
     eventually("it knows that it does not lead", || !node.leadership().borrow().is_leader).await;
     assert!(node.shutdown().await.is_err(), "it says that it had stopped");

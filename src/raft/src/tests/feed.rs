@@ -58,7 +58,8 @@ async fn chunk_is_as_long_as_it_may_be() {
 async fn applying_waits_for_subscriber_that_starts_beyond_the_bound() {
     let dir = TempDir::new().unwrap();
     let propose_timeout = Duration::from_millis(500);
-    let options = Options { feed_bytes_max: 20_000, propose_timeout, ..Options::new(dir.path(), 1) };
+    let options =
+        Options { feed_bytes_max: 20_000, propose_timeout, ..Options::new(dir.path(), 1) };
     let node = Node::start(options).await.unwrap();
     leads(&node).await;
     let mut feed = node.changes();
@@ -82,7 +83,9 @@ async fn applying_waits_for_subscriber_that_starts_beyond_the_bound() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscriber_that_falls_behind_holds_nobody_up_and_starts_over() {
     let dir = TempDir::new().unwrap();
-    let node = Node::start(Options { feed_bytes_max: 20_000, ..Options::new(dir.path(), 1) }).await.unwrap();
+    let node = Node::start(Options { feed_bytes_max: 20_000, ..Options::new(dir.path(), 1) })
+        .await
+        .unwrap();
     leads(&node).await;
     let mut feed = node.changes();
     assert_eq!(created(&mut feed).await, None);

@@ -1,4 +1,5 @@
-//! Any server takes proposals and reads, and each proposal is applied once, whatever happens to the leader.
+//! Any server takes proposals and reads, and each proposal is applied once, whatever happens to the
+//! leader.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -35,7 +36,9 @@ async fn no_write_or_read_fails_while_the_leadership_moves() {
         while !done.load(Ordering::Relaxed) {
             let name = format!("r{client}-{written}");
             here.propose(create(&name)).await.unwrap();
-            assert!(has(&here.view(), &name) && has(&there.linearizable_view().await.unwrap(), &name));
+            assert!(
+                has(&here.view(), &name) && has(&there.linearizable_view().await.unwrap(), &name)
+            );
             written += 1;
         }
         written
@@ -50,7 +53,10 @@ async fn no_write_or_read_fails_while_the_leadership_moves() {
         done.store(true, Ordering::Relaxed);
     };
     let (written, ()) = tokio::join!(join_all((0..12).map(client)), transfers);
-    assert_eq!(names(&nodes[&1].linearizable_view().await.unwrap()).len(), written.into_iter().sum::<usize>());
+    assert_eq!(
+        names(&nodes[&1].linearizable_view().await.unwrap()).len(),
+        written.into_iter().sum::<usize>()
+    );
     cluster.stop().await;
 }
 
@@ -68,7 +74,8 @@ async fn write_that_a_dying_leader_passed_on_is_not_repeated_and_one_that_it_los
         let node = cluster.nodes[&server].clone();
         tokio::spawn(async move { node.propose(create(name)).await })
     });
-    eventually("a follower holds the entry", || cluster.nodes[&holder].status().last_log > last).await;
+    eventually("a follower holds the entry", || cluster.nodes[&holder].status().last_log > last)
+        .await;
     cluster.kill(first).await;
     cluster.network.heal();
     for written in join_all(writes).await {
@@ -83,16 +90,32 @@ async fn leader_takes_an_entry_once_in_its_own_term_and_none_of_an_earlier_leade
     let cluster = Cluster::start().await;
     let (first, leader) = cluster.leader(None).await;
     let ([second, _], term) = (cluster.others(first), leader.leadership().borrow().term);
-    let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } = create("once");
+    let Proposal { action, principal, idempotency_key, fingerprint, epoch, if_revision } =
+        create("once");
     let (at, monotonic, began) = (Timestamp(1), Default::default(), unix_ms());
-    let command = Command { action, principal, at, monotonic, idempotency_key, fingerprint, epoch, if_revision };
+    let command = Command {
+        action,
+        principal,
+        at,
+        monotonic,
+        idempotency_key,
+        fingerprint,
+        epoch,
+        if_revision,
+    };
     let entry = Commands { ticket: Ticket { run: 7, number: 0 }, commands: vec![command].into() };
     cluster.nodes[&second].linearizable_view().await.unwrap();
     for (term, is_taken) in [(term - 1, false), (term, true), (term, false)] {
         let attempt = Attempt { term, entry: entry.clone() };
-        assert_eq!(cluster.nodes[&second].peers().unwrap().call(first, &FORWARD, &attempt).await.unwrap(), is_taken);
+        assert_eq!(
+            cluster.nodes[&second].peers().unwrap().call(first, &FORWARD, &attempt).await.unwrap(),
+            is_taken
+        );
     }
-    assert!(leader.events().range(EventSeq::default(), 1).unwrap()[0].at.0 >= began, "the leader gives the time");
+    assert!(
+        leader.events().range(EventSeq::default(), 1).unwrap()[0].at.0 >= began,
+        "the leader gives the time"
+    );
 
     let begin = ClusterAction::BeginEpoch { epoch: Epoch(term), server: first };
     leader.propose(Proposal::new(begin, Principal::system("leader"))).await.unwrap();
@@ -101,7 +124,9 @@ async fn leader_takes_an_entry_once_in_its_own_term_and_none_of_an_earlier_leade
     leader.transfer_leadership(second).await.unwrap();
     let proposals = [create("a"), of_actor("late"), create("b"), of_actor("later"), create("c")];
     let answers = join_all(proposals.map(|proposal| leader.propose(proposal))).await;
-    let is_fenced = answers.iter().map(|answer| matches!(answer, Err(ProposeError::Rejected(Rejection::StaleEpoch { .. }))));
+    let is_fenced = answers
+        .iter()
+        .map(|answer| matches!(answer, Err(ProposeError::Rejected(Rejection::StaleEpoch { .. }))));
     assert!(is_fenced.eq([false, true, false, true, false]), "{answers:?}");
     assert_eq!(names(&leader.view()), ["a", "b", "c", "early", "once"]);
     cluster.stop().await;
@@ -120,7 +145,10 @@ async fn leader_whose_clock_is_ahead_of_the_others_gives_their_time() {
         });
         counted
     });
-    eventually("the leader has read both clocks", || readings.iter().all(|count| *count.borrow() >= 2)).await;
+    eventually("the leader has read both clocks", || {
+        readings.iter().all(|count| *count.borrow() >= 2)
+    })
+    .await;
     applied(&leader, "one").await;
     let at = leader.events().range(EventSeq::default(), 1).unwrap()[0].at;
     assert!(at.0.abs_diff(unix_ms() - HOUR) < HOUR / 10, "{at:?}");

@@ -23,19 +23,35 @@ async fn members_change_at_any_server_only_as_they_were_judged() {
     eventually("the log is purged", || leader.purged().is_some()).await;
     cluster.restart(4).await;
     let before = follower.members().await.unwrap();
-    assert!(before.servers.values().all(|member| member.is_voter && member.matched.is_some() && member.last_contact.is_some()));
+    assert!(before.servers.values().all(|member| member.is_voter
+        && member.matched.is_some()
+        && member.last_contact.is_some()));
 
     // Another server answers at this address.
     let add = MembersChange::AddLearner { server: 4, address: before.servers[&1].address.clone() };
     follower.change_members(before.version, add.clone()).await.unwrap();
     follower.change_members(before.version, add).await.unwrap();
-    assert!(matches!(follower.change_members(before.version, MembersChange::Remove(3)).await, Err(MembersError::Changed)));
+    assert!(matches!(
+        follower.change_members(before.version, MembersChange::Remove(3)).await,
+        Err(MembersError::Changed)
+    ));
     let version = follower.members().await.unwrap().version;
-    assert!(matches!(follower.change_members(version, MembersChange::Promote(4)).await, Err(MembersError::Invalid(_))));
+    assert!(matches!(
+        follower.change_members(version, MembersChange::Promote(4)).await,
+        Err(MembersError::Invalid(_))
+    ));
     assert!(matches!(follower.transfer_leadership(4).await, Err(MembersError::Invalid(_))));
-    assert!(cluster.nodes[&4].local_members().servers.is_empty() && !*cluster.nodes[&4].in_touch().borrow());
+    assert!(
+        cluster.nodes[&4].local_members().servers.is_empty()
+            && !*cluster.nodes[&4].in_touch().borrow()
+    );
 
-    cluster.change(MembersChange::SetAddress { server: 4, address: cluster.network.addresses()[&4].clone() }).await;
+    cluster
+        .change(MembersChange::SetAddress {
+            server: 4,
+            address: cluster.network.addresses()[&4].clone(),
+        })
+        .await;
     cluster.add(4).await;
     cluster.change(MembersChange::Remove(first)).await;
     cluster.leader(Some(first)).await;
@@ -44,7 +60,10 @@ async fn members_change_at_any_server_only_as_they_were_judged() {
     cluster.agrees_on("after").await;
     assert_eq!(cluster.nodes[&4].peers().unwrap().others(), cluster.others(4));
     let events = |node: &Node| node.events().range(EventSeq::default(), 99).ok();
-    eventually("the late joiner has all events", || events(&cluster.nodes[&4]) == events(&follower)).await;
+    eventually("the late joiner has all events", || {
+        events(&cluster.nodes[&4]) == events(&follower)
+    })
+    .await;
     cluster.stop().await;
 }
 
@@ -53,13 +72,15 @@ async fn server_that_returns_empty_or_older_neither_votes_nor_follows() {
     let mut cluster = Cluster::start().await;
     let (first, leader) = cluster.leader(None).await;
     let [lost, _] = cluster.others(first);
-    let (folder, older, empty) = (cluster.options(lost).data_dir, cluster.path.join("older"), cluster.path.join("empty"));
+    let (folder, older, empty) =
+        (cluster.options(lost).data_dir, cluster.path.join("older"), cluster.path.join("empty"));
     cluster.kill(lost).await;
     fs::create_dir(&empty).unwrap();
     assert!(Command::new("cp").arg("-a").arg(&folder).arg(&older).status().unwrap().success());
     cluster.restart(lost).await;
     let index = applied(&leader, "acknowledged").await.index;
-    eventually("it has the entry", || leader.local_members().servers[&lost].matched >= Some(index)).await;
+    eventually("it has the entry", || leader.local_members().servers[&lost].matched >= Some(index))
+        .await;
     cluster.kill(lost).await;
 
     for (name, replacement) in [("older", older), ("empty", empty)] {
@@ -86,10 +107,14 @@ async fn server_that_leads_alone_sleeps_and_is_elected_again_when_deposed() {
     let mut cluster = Cluster::start().await;
     let (id, leader) = cluster.leader(None).await;
     for other in cluster.others(id) {
-        leader.change_members(leader.members().await.unwrap().version, MembersChange::Remove(other)).await.unwrap();
+        leader
+            .change_members(leader.members().await.unwrap().version, MembersChange::Remove(other))
+            .await
+            .unwrap();
         cluster.kill(other).await;
     }
-    // openraft publishes its metrics whenever it wakes up, and its timer fires several times in an election time-out.
+    // openraft publishes its metrics whenever it wakes up, and its timer fires several times in an
+    // election time-out.
     let (raft, quiet) = (&leader.consensus().raft, cluster.options(id).election_timeout_min);
     let mut metrics = raft.metrics();
     let asleep = async { while let Ok(Ok(())) = timeout(quiet, metrics.changed()).await {} };
@@ -97,8 +122,12 @@ async fn server_that_leads_alone_sleeps_and_is_elected_again_when_deposed() {
 
     // A late message of a later term. Without other members, only that timer starts an election.
     let term = leader.status().term + 1;
-    let late =
-        AppendEntriesRequest { vote: Vote::new_committed(term, 4), prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    let late = AppendEntriesRequest {
+        vote: Vote::new_committed(term, 4),
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit: None,
+    };
     raft.append_entries(late).await.unwrap();
     eventually("it is elected again", || leader.status().term > term).await;
     applied(&leader, "after").await;

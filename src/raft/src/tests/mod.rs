@@ -45,7 +45,10 @@ async fn started(dir: &Path) -> Node {
 
 async fn leads(node: &Node) {
     let mut leadership = node.leadership();
-    tokio::time::timeout(WAIT_MAX, leadership.wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_MAX, leadership.wait_for(|now| now.is_leader))
+        .await
+        .unwrap()
+        .unwrap();
 }
 
 async fn refused(dir: &Path) -> Error {
@@ -53,7 +56,8 @@ async fn refused(dir: &Path) -> Error {
 }
 
 fn create(name: &str) -> Proposal {
-    let action = RepositoryAction::Create { name: name.parse().unwrap(), default_branch: "main".into() };
+    let action =
+        RepositoryAction::Create { name: name.parse().unwrap(), default_branch: "main".into() };
     Proposal::new(action, Principal::new(Role::Developer, "ada"))
 }
 
@@ -67,7 +71,9 @@ async fn applied(node: &Node, name: &str) -> Outcome {
     loop {
         match node.propose(create_keyed(name, name)).await {
             Ok(outcome) => return outcome,
-            Err(error) if error.retryable() && Instant::now() < deadline => sleep(Duration::from_millis(20)).await,
+            Err(error) if error.retryable() && Instant::now() < deadline => {
+                sleep(Duration::from_millis(20)).await
+            }
             Err(error) => panic!("{name}: {error}"),
         }
     }

@@ -26,12 +26,22 @@ async fn restarted_server_keeps_what_it_acknowledged() {
     let node = started(dir.path()).await;
     let mut seen = node.last_event();
     let outcome = node.propose(create("one")).await.unwrap();
-    assert_eq!(*seen.borrow_and_update(), outcome.last_event, "who is told of an event can read it");
+    assert_eq!(
+        *seen.borrow_and_update(),
+        outcome.last_event,
+        "who is told of an event can read it"
+    );
     assert_eq!(names(&node.linearizable_view().await.unwrap()), ["one"]);
-    assert!(matches!(node.propose(create("one")).await, Err(ProposeError::Rejected(Rejection::Exists(_)))));
+    assert!(matches!(
+        node.propose(create("one")).await,
+        Err(ProposeError::Rejected(Rejection::Exists(_)))
+    ));
     let status = node.status();
     assert_eq!((status.node_id, status.leader, &status.stopped), (1, Some(1), &None));
-    assert!(status.log_bytes > 0 && status.state_bytes > 0 && status.applied.is_some(), "{status:?}");
+    assert!(
+        status.log_bytes > 0 && status.state_bytes > 0 && status.applied.is_some(),
+        "{status:?}"
+    );
     let second = refused(dir.path()).await.to_string();
     assert!(second.contains("another swell server uses this folder"), "{second}");
     node.shutdown().await.unwrap();
@@ -52,14 +62,19 @@ async fn retry_with_the_same_key_gets_the_first_answer() {
     let node = started(dir.path()).await;
     let first = node.propose(create_keyed("one", "k")).await.unwrap();
     assert!(!first.replayed);
-    let twice = join_all([node.propose(create_keyed("one", "k")), node.propose(create_keyed("one", "k"))]).await;
+    let twice =
+        join_all([node.propose(create_keyed("one", "k")), node.propose(create_keyed("one", "k"))])
+            .await;
     for again in twice {
         assert_eq!(again.unwrap(), Outcome { replayed: true, ..first.clone() });
     }
     node.shutdown().await.unwrap();
     drop(node);
     let node = started(dir.path()).await;
-    assert_eq!(node.propose(create_keyed("one", "k")).await.unwrap(), Outcome { replayed: true, ..first });
+    assert_eq!(
+        node.propose(create_keyed("one", "k")).await.unwrap(),
+        Outcome { replayed: true, ..first }
+    );
     node.shutdown().await.unwrap();
 }
 
@@ -71,7 +86,10 @@ async fn waiting_proposals_are_grouped_and_answered_one_by_one() {
     let proposals = (0..64).map(|number| node.propose(create(&format!("r{}", number / 2))));
     let answers = join_all(proposals).await;
     let created = answers.iter().filter(|answer| answer.is_ok()).count();
-    let rejected = answers.iter().filter(|answer| matches!(answer, Err(ProposeError::Rejected(Rejection::Exists(_))))).count();
+    let rejected = answers
+        .iter()
+        .filter(|answer| matches!(answer, Err(ProposeError::Rejected(Rejection::Exists(_)))))
+        .count();
     assert_eq!((created, rejected), (32, 32), "of each pair one is created and the other rejected");
     let entries = node.status().last_log.unwrap() - before;
     println!("64 commands in {entries} log entries");
@@ -99,7 +117,13 @@ async fn proposal_whose_task_does_not_run_holds_no_other_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposal_beyond_the_queue_is_refused_as_busy() {
     let dir = TempDir::new().unwrap();
-    let node = Node::start(Options { waiting_max: 2, group_commands_max: 1, ..Options::new(dir.path(), 1) }).await.unwrap();
+    let node = Node::start(Options {
+        waiting_max: 2,
+        group_commands_max: 1,
+        ..Options::new(dir.path(), 1)
+    })
+    .await
+    .unwrap();
     leads(&node).await;
     let names: Vec<_> = (0..64).map(|number| format!("r{number}")).collect();
     let answers = join_all(names.iter().map(|name| node.propose(create(name)))).await;
@@ -111,7 +135,9 @@ async fn proposal_beyond_the_queue_is_refused_as_busy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_of_few_and_large_entries_is_purged() {
     let dir = TempDir::new().unwrap();
-    let node = Node::start(Options { snapshot_every_bytes: 4096, ..Options::new(dir.path(), 1) }).await.unwrap();
+    let node = Node::start(Options { snapshot_every_bytes: 4096, ..Options::new(dir.path(), 1) })
+        .await
+        .unwrap();
     leads(&node).await;
     for number in (0..).take_while(|_| node.purged().is_none()) {
         assert!(number < 2000, "the log only grows");
@@ -124,7 +150,8 @@ async fn log_of_few_and_large_entries_is_purged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_state_comes_back_from_the_snapshot_behind_a_purged_log() {
     let dir = TempDir::new().unwrap();
-    let options = Options { snapshot_every_entries: 20, keep_entries: 5, ..Options::new(dir.path(), 1) };
+    let options =
+        Options { snapshot_every_entries: 20, keep_entries: 5, ..Options::new(dir.path(), 1) };
     let node = Node::start(options.clone()).await.unwrap();
     leads(&node).await;
     let mut expected = Vec::new();
@@ -146,7 +173,12 @@ async fn lost_state_comes_back_from_the_snapshot_behind_a_purged_log() {
     std::fs::remove_dir_all(dir.path().join("snapshots")).unwrap();
     let error = Node::start(options).await.err().unwrap().to_string();
     let folder = |name| dir.path().join(name).display().to_string();
-    assert!(error.contains(&folder("state")) && error.contains(&folder("raft")) && error.contains("purged"), "{error}");
+    assert!(
+        error.contains(&folder("state"))
+            && error.contains(&folder("raft"))
+            && error.contains("purged"),
+        "{error}"
+    );
 }
 
 /// The events as in the store, and the chain's head as in state.
@@ -175,9 +207,15 @@ async fn events_that_the_cluster_forgets_are_gone_and_the_rest_stays() {
         first_at: cut.at,
         last_at: cut.at,
     };
-    let action = ClusterAction::ArchiveEvents { up_to: cut.seq, chain_head: cut.chain_hash(), segment, lost_up_to: None };
+    let action = ClusterAction::ArchiveEvents {
+        up_to: cut.seq,
+        chain_head: cut.chain_hash(),
+        segment,
+        lost_up_to: None,
+    };
     node.propose(Proposal::new(action, Principal::new(Role::System, "server-1"))).await.unwrap();
-    eventually("the events are gone", || node.events().first_kept().unwrap() == Some(all[2].seq)).await;
+    eventually("the events are gone", || node.events().first_kept().unwrap() == Some(all[2].seq))
+        .await;
     node.shutdown().await.unwrap();
     drop(node);
     let node = started(dir.path()).await;
@@ -187,17 +225,20 @@ async fn events_that_the_cluster_forgets_are_gone_and_the_rest_stays() {
     node.shutdown().await.unwrap();
 }
 
-/// As after a power loss that took the events' tail and left state: a start writes them again, from the log or from a snapshot.
+/// As after a power loss that took the events' tail and left state: a start writes them again, from
+/// the log or from a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_lost_with_the_power_are_written_again() {
     for (names, snapshot_every_entries) in [(3, 20_000), (50, 20)] {
         let dir = TempDir::new().unwrap();
-        let options = Options { snapshot_every_entries, keep_entries: 5, ..Options::new(dir.path(), 1) };
+        let options =
+            Options { snapshot_every_entries, keep_entries: 5, ..Options::new(dir.path(), 1) };
         let node = Node::start(options.clone()).await.unwrap();
         leads(&node).await;
         for number in 0..names {
             node.propose(create(&format!("r{number}"))).await.unwrap();
-            // After a slow first snapshot the second would have the last events, which no power loss could take then.
+            // After a slow first snapshot the second would have the last events, which no power
+            // loss could take then.
             if number == snapshot_every_entries + 1 {
                 eventually("a purge", || node.purged().is_some()).await;
             }
@@ -237,7 +278,9 @@ async fn latency_of_one_client() {
     for index in 0..WRITES as u64 {
         let begun = Instant::now();
         let (done, written) = tokio::sync::oneshot::channel();
-        log.append(vec![(index, vec![7; 300])], Box::new(move |result| done.send(result).unwrap())).await.unwrap();
+        log.append(vec![(index, vec![7; 300])], Box::new(move |result| done.send(result).unwrap()))
+            .await
+            .unwrap();
         written.await.unwrap().unwrap();
         alone.push(begun.elapsed());
     }
@@ -251,9 +294,11 @@ async fn latency_of_one_client() {
         file.sync_data().unwrap();
         overwritten.push(begun.elapsed());
     }
-    for (what, mut times) in
-        [("one client", latencies), ("the log alone", alone), ("fdatasync in a preallocated file", overwritten)]
-    {
+    for (what, mut times) in [
+        ("one client", latencies),
+        ("the log alone", alone),
+        ("fdatasync in a preallocated file", overwritten),
+    ] {
         times.sort();
         println!("{what}: p50 {:?}, p90 {:?}", times[WRITES / 2], times[WRITES * 9 / 10]);
     }

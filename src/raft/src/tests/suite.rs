@@ -16,7 +16,9 @@ use super::super::{
     stop_signal::StopSignal,
     types::{LogId, Types},
 };
-use swell_storage::{EventStore, StateStore, checkpoint::SnapshotStore, log::RaftLog, state::Applied};
+use swell_storage::{
+    EventStore, StateStore, checkpoint::SnapshotStore, log::RaftLog, state::Applied,
+};
 
 struct Builder;
 
@@ -28,7 +30,8 @@ impl StoreBuilder<Types, LogStore, Machine, TempDir> for Builder {
         let state = StateStore::open(&dir.path().join("state")).unwrap();
         let snapshots = Arc::new(SnapshotStore::open(&dir.path().join("snapshots")).unwrap());
         let events = EventStore::open(&dir.path().join("events")).unwrap();
-        let machine = Machine::new(state, snapshots, events, log.flushed(), 1 << 20, stop_signal).unwrap();
+        let machine =
+            Machine::new(state, snapshots, events, log.flushed(), 1 << 20, stop_signal).unwrap();
         let store = LogStore::new(log, machine.clone(), &Options::new(dir.path(), 1), false);
         Ok((dir, store, machine))
     }
@@ -58,7 +61,8 @@ async fn newest_snapshot_is_opened_once_however_often_it_is_asked_for() {
 async fn state_is_synced_with_a_snapshot_or_else_before_its_entries_are_purged() {
     let (_dir, mut log, mut machine) = Builder.build().await.unwrap();
     let state = machine.state.current();
-    let apply = |index| state.transaction().commit(&Applied { index, ..Applied::default() }).unwrap();
+    let apply =
+        |index| state.transaction().commit(&Applied { index, ..Applied::default() }).unwrap();
     apply(10);
     assert!(!machine.is_synced(0));
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
@@ -75,7 +79,11 @@ trait Blocking {
 
 impl Blocking for Suite<Types, LogStore, Machine, Builder, TempDir> {
     fn test_all_blocking() {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .unwrap();
         runtime.block_on(Self::test_all(Builder)).unwrap();
     }
 }

@@ -37,10 +37,17 @@ async fn those_who_wait_for_a_busy_repository_take_no_place_from_others() {
     let turn = cache.changing.acquire().await.unwrap();
     let hosted = world.hosted.clone();
     let waits = tokio::spawn(async move {
-        let request = Request::get("/?service=git-upload-pack").body(Full::new(bytes::Bytes::new())).unwrap();
-        hosted.serve(&"shop".parse().unwrap(), "info/refs", Access::Read { fetcher: ada() }, request).await.status()
+        let request =
+            Request::get("/?service=git-upload-pack").body(Full::new(bytes::Bytes::new())).unwrap();
+        hosted
+            .serve(&"shop".parse().unwrap(), "info/refs", Access::Read { fetcher: ada() }, request)
+            .await
+            .status()
     });
-    until("it asks for the repository", || world.cluster.revisions_read.load(Ordering::Relaxed) > 0).await;
+    until("it asks for the repository", || {
+        world.cluster.revisions_read.load(Ordering::Relaxed) > 0
+    })
+    .await;
     assert!(world.hosted.places.are_all_free());
     drop(turn);
     assert_eq!(waits.await.unwrap(), hyper::StatusCode::OK);

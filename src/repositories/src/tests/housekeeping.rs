@@ -1,4 +1,5 @@
-//! Refs are packed only by whoever may change them: any other git's locks could be taken for leftovers.
+//! Refs are packed only by whoever may change them: any other git's locks could be taken for
+//! leftovers.
 
 use std::time::Duration;
 
@@ -6,11 +7,16 @@ use super::leftovers::until;
 use crate::{housekeeping::tidy, tests::*};
 
 fn files_in(folder: &Path, ending: &str) -> usize {
-    std::fs::read_dir(folder).unwrap().flatten().filter(|entry| entry.file_name().to_string_lossy().ends_with(ending)).count()
+    std::fs::read_dir(folder)
+        .unwrap()
+        .flatten()
+        .filter(|entry| entry.file_name().to_string_lossy().ends_with(ending))
+        .count()
 }
 
 async fn push_topics(work: &Path, count: u32) {
-    let topics: Vec<String> = (0..count).map(|number| format!("HEAD:refs/heads/{number}-topic")).collect();
+    let topics: Vec<String> =
+        (0..count).map(|number| format!("HEAD:refs/heads/{number}-topic")).collect();
     let topics = topics.iter().map(String::as_str);
     ok(work, &["push", "-q", "swell", "main"].into_iter().chain(topics).collect::<Vec<_>>()).await;
 }
@@ -28,7 +34,8 @@ async fn gc_leaves_the_refs_alone() {
     commit(&work, "second", "x").await;
     ok(&work, &["push", "-q", "swell", "main"]).await;
 
-    until("two packs should become one", || files_in(&git_dir.join("objects/pack"), ".pack") == 1).await;
+    until("two packs should become one", || files_in(&git_dir.join("objects/pack"), ".pack") == 1)
+        .await;
     until("git should end", || super::aborted::processes_in(world.folder.path()).is_empty()).await;
     assert_eq!(files_in(&git_dir.join("refs/heads"), "-topic"), 50);
 }
@@ -47,7 +54,9 @@ async fn many_refs_are_packed_in_the_turn_also_after_a_killed_attempt() {
     let git = swell_git::command::Git::with_config_in(&world.path("hosted")).await.unwrap();
     let turn = cache.turn().await.unwrap();
     let mut tidy = std::pin::pin!(tidy(&git, &cache, &git_dir, &name));
-    tokio::time::timeout(Duration::from_millis(500), &mut tidy).await.expect_err("it should wait for the turn");
+    tokio::time::timeout(Duration::from_millis(500), &mut tidy)
+        .await
+        .expect_err("it should wait for the turn");
     assert_eq!(files_in(&heads, "-topic"), 150);
 
     drop(turn);

@@ -32,13 +32,23 @@ async fn push_that_breaks_off_leaves_nothing_on_the_disk() {
     let world = World::new().await;
     let (sender, received) = tokio::sync::mpsc::channel::<Result<Frame<Bytes>, std::io::Error>>(4);
     let body = StreamBody::new(tokio_stream::wrappers::ReceiverStream::new(received));
-    let request = Request::post("/").header("content-type", "application/x-git-receive-pack-request").body(body).unwrap();
+    let request = Request::post("/")
+        .header("content-type", "application/x-git-receive-pack-request")
+        .body(body)
+        .unwrap();
     let update = format!("{} {} refs/heads/main\0report-status\n", "0".repeat(40), "1".repeat(40));
     // A pack of version 2 that promises 1000 objects, and the beginning of the first.
     let begun = format!("{:04x}{update}0000PACK\0\0\0\x02\0\0\x03\u{68}\u{31}", update.len() + 4);
     sender.send(Ok(Frame::data(begun.into()))).await.unwrap();
-    let response =
-        world.hosted.serve(&"shop".parse().unwrap(), "git-receive-pack", Access::Write { pusher: ada() }, request).await;
+    let response = world
+        .hosted
+        .serve(
+            &"shop".parse().unwrap(),
+            "git-receive-pack",
+            Access::Write { pusher: ada() },
+            request,
+        )
+        .await;
     until("git should receive it", || halves(&world) == 1).await;
 
     drop(response);
@@ -63,7 +73,8 @@ async fn cache_is_checked_while_others_use_it_and_kept_where_nothing_is_missing(
     cache.suspect.store(true, Ordering::Relaxed);
     let hosted = world.hosted.clone();
     let asked = tokio::spawn(async move { hosted.refresh(&name).await });
-    until("the check should not wait for the turn", || !cache.suspect.load(Ordering::Relaxed)).await;
+    until("the check should not wait for the turn", || !cache.suspect.load(Ordering::Relaxed))
+        .await;
     drop(turn);
     asked.await.unwrap().unwrap();
     assert!(marker.exists(), "the cache was thrown away");
@@ -116,8 +127,12 @@ async fn mirror_removes_what_a_killed_fetch_left() {
     ok(&work, &["push", "-q", "swell", "main"]).await;
     let mirror = world.mirrors("mirrors").await.of(&world.url("shop"), None).await.unwrap();
     mirror.fetch().await.unwrap();
-    let folder = std::fs::read_dir(world.path("mirrors")).unwrap().flatten().map(|entry| entry.path());
-    let git_dir = folder.into_iter().find(|path| path.extension().is_some_and(|extension| extension == "git")).unwrap();
+    let folder =
+        std::fs::read_dir(world.path("mirrors")).unwrap().flatten().map(|entry| entry.path());
+    let git_dir = folder
+        .into_iter()
+        .find(|path| path.extension().is_some_and(|extension| extension == "git"))
+        .unwrap();
     let half = git_dir.join("objects/pack/tmp_pack_x");
     std::fs::write(&half, "x").unwrap();
     mirror.fetch().await.unwrap();
@@ -150,11 +165,19 @@ async fn probe_before_a_large_push_does_not_check_the_cache() {
     let work = world.work_tree("work").await;
     ok(&work, &["push", "-q", "swell", "main"]).await;
     let suspect = world.hosted.cache(&"shop".parse().unwrap()).suspect;
-    let request =
-        Request::post("/").header("content-type", "application/x-git-receive-pack-request").header("content-length", "4");
+    let request = Request::post("/")
+        .header("content-type", "application/x-git-receive-pack-request")
+        .header("content-length", "4");
     let request = request.body(Full::new(Bytes::from_static(b"0000"))).unwrap();
-    let response =
-        world.hosted.serve(&"shop".parse().unwrap(), "git-receive-pack", Access::Write { pusher: ada() }, request).await;
+    let response = world
+        .hosted
+        .serve(
+            &"shop".parse().unwrap(),
+            "git-receive-pack",
+            Access::Write { pusher: ada() },
+            request,
+        )
+        .await;
     assert_eq!(response.status(), hyper::StatusCode::OK);
     response.into_body().collect().await.unwrap();
     // One is the table's, one is ours: whoever attended to a push has gone.

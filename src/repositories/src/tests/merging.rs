@@ -2,8 +2,8 @@
 
 use crate::tests::*;
 
-/// A push each with another version of a file that is worth a delta, the first of a size that is not merged, and so many of the last that the
-/// later ones are. Returns the commits.
+/// A push each with another version of a file that is worth a delta, the first of a size that is
+/// not merged, and so many of the last that the later ones are. Returns the commits.
 async fn pushes(world: &World, work: &Path, count: usize) -> Vec<CommitId> {
     let mut commits = Vec::new();
     for number in 0..count {

@@ -16,7 +16,8 @@ async fn cache_that_cannot_be_rebuilt_stays_until_it_can() {
     ok(&work, &["switch", "-q", "-c", "topic"]).await;
     commit(&work, "third", "lost").await;
     ok(&work, &["push", "-q", "swell", "topic"]).await;
-    let (name, git_dir): (RepositoryName, _) = ("shop".parse().unwrap(), world.path("hosted/shop.git"));
+    let (name, git_dir): (RepositoryName, _) =
+        ("shop".parse().unwrap(), world.path("hosted/shop.git"));
     let lost = ok(&work, &["rev-parse", "topic:third"]).await;
     std::fs::remove_file(git_dir.join("objects").join(&lost[..2]).join(&lost[2..])).unwrap();
     let first = world.cluster.order.lock().unwrap()[0].digest;
@@ -26,7 +27,11 @@ async fn cache_that_cannot_be_rebuilt_stays_until_it_can() {
     let suspect = world.hosted.cache(&name).suspect;
     suspect.store(true, Ordering::Relaxed);
     world.hosted.refresh(&name).await.unwrap();
-    ok(world.folder.path(), &["clone", "-q", "--single-branch", "-b", "main", &world.url("shop"), "copy"]).await;
+    ok(
+        world.folder.path(),
+        &["clone", "-q", "--single-branch", "-b", "main", &world.url("shop"), "copy"],
+    )
+    .await;
     assert_eq!(ok(&world.path("copy"), &["rev-parse", "HEAD"]).await, tip.as_str());
 
     // Git cannot move a ref to where another server had it pushed.
@@ -34,7 +39,9 @@ async fn cache_that_cannot_be_rebuilt_stays_until_it_can() {
         let mut repositories = world.cluster.repositories.lock().unwrap();
         let shop = repositories.get_mut("shop").unwrap();
         match commit {
-            Some(commit) => drop(shop.refs.insert("refs/heads/new".to_owned(), commit.parse().unwrap())),
+            Some(commit) => {
+                drop(shop.refs.insert("refs/heads/new".to_owned(), commit.parse().unwrap()))
+            }
             None => drop(shop.refs.remove("refs/heads/new")),
         }
         shop.revision += 1;
@@ -58,7 +65,10 @@ async fn check_that_did_not_end_speaks_against_no_cache() {
     ok(&work, &["push", "-q", "swell", "main"]).await;
     let errors = [
         GitError::Start(std::io::ErrorKind::WouldBlock.into()),
-        GitError::TimedOut { what: "checking".to_owned(), after: std::time::Duration::from_secs(1) },
+        GitError::TimedOut {
+            what: "checking".to_owned(),
+            after: std::time::Duration::from_secs(1),
+        },
     ];
     for error in errors {
         assert!(!world.hosted.is_broken(&world.path("hosted/shop.git"), &Err(error)).await);
@@ -84,12 +94,17 @@ async fn packed_refs_that_a_power_cut_shortened_are_restored() {
     let world = World::new().await;
     let work = world.work_tree("work").await;
     ok(&work, &["push", "-q", "swell", "main", "main:topic"]).await;
-    let (git_dir, listed) = (world.path("hosted/shop.git"), ok(&work, &["ls-remote", "swell"]).await);
+    let (git_dir, listed) =
+        (world.path("hosted/shop.git"), ok(&work, &["ls-remote", "swell"]).await);
     // Within the last line, and to nothing.
     for lost_bytes in [10, usize::MAX] {
         ok(&git_dir, &["pack-refs", "--all"]).await;
         let whole = std::fs::read(git_dir.join("packed-refs")).unwrap();
-        std::fs::write(git_dir.join("packed-refs"), &whole[..whole.len().saturating_sub(lost_bytes)]).unwrap();
+        std::fs::write(
+            git_dir.join("packed-refs"),
+            &whole[..whole.len().saturating_sub(lost_bytes)],
+        )
+        .unwrap();
 
         // As after a start.
         world.hosted.cache(&"shop".parse().unwrap()).forget_refs();

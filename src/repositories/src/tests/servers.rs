@@ -14,7 +14,11 @@ async fn server_takes_in_what_was_pushed_elsewhere_once_also_when_its_branch_is_
         server.hosted.refresh(&shop).await.unwrap();
     }
     two.hosted.refresh(&shop).await.unwrap();
-    assert_eq!(one.cluster.fetched.lock().unwrap().len(), 3, "no server fetches what was pushed to it");
+    assert_eq!(
+        one.cluster.fetched.lock().unwrap().len(),
+        3,
+        "no server fetches what was pushed to it"
+    );
 
     commit(&work, "readme", "short-lived").await;
     ok(&work, &["push", "swell", "main:gone"]).await;
@@ -32,8 +36,12 @@ async fn server_that_missed_a_removal_keeps_no_object_of_that_repository() {
     world.hosted.remove_stale(|_| None).await.unwrap();
     ok(&cache, &["cat-file", "-e", &secret]).await;
 
-    let namesake =
-        RepositoryState { default_branch: "main".to_owned(), revision: 9, created_at: Timestamp(9), ..Default::default() };
+    let namesake = RepositoryState {
+        default_branch: "main".to_owned(),
+        revision: 9,
+        created_at: Timestamp(9),
+        ..Default::default()
+    };
     world.cluster.repositories.lock().unwrap().insert("shop".to_owned(), namesake);
     world.hosted.remove_stale(|_| Some(Timestamp(9))).await.unwrap();
     fails(&cache, &["cat-file", "-e", &secret]).await;
@@ -69,7 +77,9 @@ async fn server_merges_the_packs_of_what_was_pushed_elsewhere() {
     let (work, shop): (_, RepositoryName) = (one.work_tree("work").await, "shop".parse().unwrap());
     let cache = two.hosted.refresh(&shop).await.unwrap();
     // Git's own limit is 50.
-    swell_git::files::append(&cache.join("config"), "[gc]\n\tautoPackLimit = 2\n".to_owned()).await.unwrap();
+    swell_git::files::append(&cache.join("config"), "[gc]\n\tautoPackLimit = 2\n".to_owned())
+        .await
+        .unwrap();
     for file in ["one", "two", "three"] {
         commit(&work, file, file).await;
         ok(&work, &["push", "-q", "swell", "main"]).await;
@@ -77,7 +87,10 @@ async fn server_merges_the_packs_of_what_was_pushed_elsewhere() {
     two.hosted.refresh(&shop).await.unwrap();
 
     let packs = || {
-        let paths = std::fs::read_dir(cache.join("objects/pack")).unwrap().flatten().map(|entry| entry.path());
+        let paths = std::fs::read_dir(cache.join("objects/pack"))
+            .unwrap()
+            .flatten()
+            .map(|entry| entry.path());
         paths.filter(|path| path.extension().is_some_and(|extension| extension == "pack")).count()
     };
     until("three packs should become one", || packs() == 1).await;

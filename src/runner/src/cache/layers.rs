@@ -1,8 +1,10 @@
-//! The caches that a runner keeps unpacked, each a folder that never changes. Blocking. Must not know where they come from.
+//! The caches that a runner keeps unpacked, each a folder that never changes. Blocking. Must not
+//! know where they come from.
 //!
-//! A layer is made in its attempt's folder and renamed here when it is whole. Its file `size` has the time of its last use, and a hard
-//! link in the folder of each attempt that uses it: that outlives the runner, and ends with the attempt. Nothing is synced, so names
-//! hold for one boot of the machine.
+//! A layer is made in its attempt's folder and renamed here when it is whole. Its file `size` has
+//! the time of its last use, and a hard link in the folder of each attempt that uses it: that
+//! outlives the runner, and ends with the attempt. Nothing is synced, so names hold for one boot of
+//! the machine.
 
 use std::{
     fs::{self, File},
@@ -44,8 +46,10 @@ impl CacheLayers {
 
     /// The files of a cache, if it is here. They stay as long as the folder `attempt` does.
     pub fn take(&self, index: Digest, attempt: &Path) -> io::Result<Option<PathBuf>> {
-        let (_choosing, folder) = (self.choosing.lock().unwrap_or_else(PoisonError::into_inner), self.folder(index));
-        match fs::hard_link(folder.join(SIZE_FILE), attempt.join(format!("cache-{}", index.hex()))) {
+        let (_choosing, folder) =
+            (self.choosing.lock().unwrap_or_else(PoisonError::into_inner), self.folder(index));
+        match fs::hard_link(folder.join(SIZE_FILE), attempt.join(format!("cache-{}", index.hex())))
+        {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => File::open(folder.join(SIZE_FILE))?.set_modified(SystemTime::now())?,
@@ -63,19 +67,25 @@ impl CacheLayers {
     ) -> io::Result<PathBuf> {
         let part = attempt.join("cache.part");
         remove_tree(&part)?;
-        [&self.root, &part].into_iter().try_for_each(|folder| make_dir(folder)).map_err(io::Error::other)?;
+        [&self.root, &part]
+            .into_iter()
+            .try_for_each(|folder| make_dir(folder))
+            .map_err(io::Error::other)?;
         let evicted = self.evict_for(bytes, &part);
         remove_tree(&part)?;
         evicted?;
         make_dir(&part.join(TREE)).map_err(io::Error::other)?;
-        let filled = fill(&part.join(TREE)).and_then(|()| fs::write(part.join(SIZE_FILE), bytes.to_string()));
+        let filled = fill(&part.join(TREE))
+            .and_then(|()| fs::write(part.join(SIZE_FILE), bytes.to_string()));
         let added = filled.and_then(|()| fs::rename(&part, self.folder(index)));
         remove_tree(&part)?;
         // Another attempt may have been quicker.
-        self.take(index, attempt)?.ok_or_else(|| added.err().unwrap_or_else(|| io::ErrorKind::NotFound.into()))
+        self.take(index, attempt)?
+            .ok_or_else(|| added.err().unwrap_or_else(|| io::ErrorKind::NotFound.into()))
     }
 
-    /// Removes the unused layers beyond the limit, which falls as the disk fills. To be called by one at a time.
+    /// Removes the unused layers beyond the limit, which falls as the disk fills. To be called by
+    /// one at a time.
     pub fn shrink(&self) -> io::Result<()> {
         let trash = self.root.with_extension("removed");
         remove_tree(&trash)?;
@@ -84,8 +94,8 @@ impl CacheLayers {
         remove_tree(&trash).and(evicted)
     }
 
-    /// Moves the least recently used layers to `trash` until `bytes` more fit. The limit is `bytes_max`, and half of the space that
-    /// would be free without any layer.
+    /// Moves the least recently used layers to `trash` until `bytes` more fit. The limit is
+    /// `bytes_max`, and half of the space that would be free without any layer.
     fn evict_for(&self, bytes: u64, trash: &Path) -> io::Result<()> {
         let _choosing = self.choosing.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut unused, mut total) = (Vec::new(), 0);
@@ -102,7 +112,10 @@ impl CacheLayers {
         let limit = self.bytes_max.min((total + disk_space::of(&self.root)?.available) / 2);
         let in_use = total - unused.iter().map(|(_, size, _)| size).sum::<u64>();
         if bytes > limit.saturating_sub(in_use) {
-            let why = format!("{} do not fit into this runner's `cache_size`, or half of its free disk", ByteSize(bytes));
+            let why = format!(
+                "{} do not fit into this runner's `cache_size`, or half of its free disk",
+                ByteSize(bytes)
+            );
             return Err(io::Error::other(why));
         }
         unused.sort_by(|a, b| b.cmp(a));
@@ -124,15 +137,26 @@ mod tests {
     #[test]
     fn least_recently_used_layer_goes_unless_an_attempt_has_it() {
         let dir = tempfile::tempdir().unwrap();
-        let (layers, attempt) =
-            (CacheLayers::at(dir.path().join("caches"), ByteSize(30)), || tempfile::tempdir_in(dir.path()).unwrap());
-        let add = |number, bytes, attempt: &Path| layers.add(Digest([number; 32]), bytes, attempt, |_| Ok(())).is_ok();
+        let (layers, attempt) = (CacheLayers::at(dir.path().join("caches"), ByteSize(30)), || {
+            tempfile::tempdir_in(dir.path()).unwrap()
+        });
+        let add = |number, bytes, attempt: &Path| {
+            layers.add(Digest([number; 32]), bytes, attempt, |_| Ok(())).is_ok()
+        };
         let has = |number| layers.take(Digest([number; 32]), attempt().path()).unwrap().is_some();
         let running = attempt();
-        assert!(add(1, 10, running.path()) && add(2, 10, attempt().path()) && add(3, 10, attempt().path()));
+        assert!(
+            add(1, 10, running.path())
+                && add(2, 10, attempt().path())
+                && add(3, 10, attempt().path())
+        );
         assert!(has(2) && add(4, 10, attempt().path()));
         assert!(!add(5, 21, attempt().path()));
-        assert!(layers.add(Digest([6; 32]), 0, attempt().path(), |_| Err(io::Error::other("cut"))).is_err());
+        assert!(
+            layers
+                .add(Digest([6; 32]), 0, attempt().path(), |_| Err(io::Error::other("cut")))
+                .is_err()
+        );
         assert_eq!([1, 2, 3, 4, 5, 6].map(has), [true, true, false, true, false, false]);
         drop(running);
         assert!(add(5, 21, attempt().path()) && !has(1));

@@ -1,4 +1,5 @@
-//! The caches of attempts: `steps` looks them up, restores and saves them; `layers` keeps them here; `remote` moves them.
+//! The caches of attempts: `steps` looks them up, restores and saves them; `layers` keeps them
+//! here; `remote` moves them.
 
 pub(super) mod layers;
 mod remote;

@@ -27,14 +27,16 @@ use swell_model::{
     digest::Digest,
 };
 
-/// How long a call is repeated while no server answers, which is longer than an election takes, and how often.
+/// How long a call is repeated while no server answers, which is longer than an election takes, and
+/// how often.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// Chunks that are under way at a time.
 const AT_ONCE: usize = 4;
 
-/// One attempt's client for the caches on the servers. Its calls fail after `deadline`, and once it is `stopped`.
+/// One attempt's client for the caches on the servers. Its calls fail after `deadline`, and once it
+/// is `stopped`.
 pub(super) struct Remote {
     pub cluster: Arc<dyn Cluster>,
     pub attempt: AttemptKey,
@@ -48,41 +50,63 @@ impl Remote {
             let waits_until = Instant::now() + WAIT_MAX;
             loop {
                 match self.cluster.caches(self.attempt, call, body.clone()).await {
-                    Err(ClusterError::Unavailable(_)) if Instant::now() < waits_until => sleep(RETRY_AFTER).await,
+                    Err(ClusterError::Unavailable(_)) if Instant::now() < waits_until => {
+                        sleep(RETRY_AFTER).await
+                    }
                     answer => return answer.map_err(io::Error::other),
                 }
             }
         };
-        self.stopped.run_until_cancelled(timeout_at(self.deadline, repeated)).await.and_then(Result::ok).ok_or_else(too_late)?
+        self.stopped
+            .run_until_cancelled(timeout_at(self.deadline, repeated))
+            .await
+            .and_then(Result::ok)
+            .ok_or_else(too_late)?
     }
 
     /// Makes a call whose request and answer are both messages.
-    pub async fn ask<T: DeserializeOwned>(&self, call: CacheCall, request: &impl Serialize) -> io::Result<T> {
+    pub async fn ask<T: DeserializeOwned>(
+        &self,
+        call: CacheCall,
+        request: &impl Serialize,
+    ) -> io::Result<T> {
         rmp_serde::from_slice(&self.call(call, encode(request)?).await?).map_err(io::Error::other)
     }
 
     async fn get(&self, digest: Digest) -> io::Result<Vec<u8>> {
         let object = self.call(CacheCall::Get, encode(&digest)?).await?;
-        if Digest::of(&object) == digest { Ok(object) } else { Err(io::Error::other("a chunk arrived damaged")) }
+        if Digest::of(&object) == digest {
+            Ok(object)
+        } else {
+            Err(io::Error::other("a chunk arrived damaged"))
+        }
     }
 
     /// The disk space of a cache, and its stream. Blocking.
     pub fn download(&self, index: Digest) -> io::Result<(u64, impl Read)> {
         let runtime = Handle::current();
         let index = CacheIndex::from_object(&runtime.block_on(self.get(index))?)?;
-        let mut objects = stream::iter(index.chunks).map(move |digest| self.get(digest)).buffered(AT_ONCE);
+        let mut objects =
+            stream::iter(index.chunks).map(move |digest| self.get(digest)).buffered(AT_ONCE);
         Ok((index.disk_bytes, joined(std::iter::from_fn(move || runtime.block_on(objects.next())))))
     }
 
     /// Saves a cache, and returns its index with the bytes that the servers did not have. Blocking.
-    pub fn upload(&self, owner: Digest, key: CacheKey, snapshot: Snapshot) -> io::Result<(Digest, u64)> {
-        let (runtime, mut index) = (Handle::current(), CacheIndex { disk_bytes: snapshot.disk_bytes, chunks: Vec::new() });
+    pub fn upload(
+        &self,
+        owner: Digest,
+        key: CacheKey,
+        snapshot: Snapshot,
+    ) -> io::Result<(Digest, u64)> {
+        let (runtime, mut index) =
+            (Handle::current(), CacheIndex { disk_bytes: snapshot.disk_bytes, chunks: Vec::new() });
         let (mut objects, mut sent) = (chunks(owner, snapshot).peekable(), 0);
         while objects.peek().is_some() {
             let batch = objects.by_ref().take(CacheCall::DIGESTS_MAX).collect::<io::Result<_>>()?;
             index.chunks.extend(runtime.block_on(self.put_missing(batch, &mut sent))?);
         }
-        let index = runtime.block_on(self.put_missing(vec![index.to_object(owner)?], &mut sent))?[0];
+        let index =
+            runtime.block_on(self.put_missing(vec![index.to_object(owner)?], &mut sent))?[0];
         runtime.block_on(self.call(CacheCall::Save, encode(&NewCache { key, index })?))?;
         Ok((index, sent))
     }
@@ -90,11 +114,15 @@ impl Remote {
     /// Returns the digests of all `objects`, and adds the bytes of those that it stored to `sent`.
     async fn put_missing(&self, objects: Vec<Vec<u8>>, sent: &mut u64) -> io::Result<Vec<Digest>> {
         let digests: Vec<_> = objects.iter().map(|object| Digest::of(object)).collect();
-        let mut missing: std::collections::BTreeSet<Digest> = self.ask(CacheCall::Missing, &digests).await?;
-        let puts = objects.into_iter().zip(&digests).filter(|(_, digest)| missing.remove(*digest)).map(|(object, _)| {
-            *sent += object.len() as u64;
-            self.call(CacheCall::Put, object)
-        });
+        let mut missing: std::collections::BTreeSet<Digest> =
+            self.ask(CacheCall::Missing, &digests).await?;
+        let puts =
+            objects.into_iter().zip(&digests).filter(|(_, digest)| missing.remove(*digest)).map(
+                |(object, _)| {
+                    *sent += object.len() as u64;
+                    self.call(CacheCall::Put, object)
+                },
+            );
         stream::iter(puts).buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?;
         Ok(digests)
     }
@@ -109,7 +137,11 @@ struct InTime<'a, R>(&'a Remote, R);
 
 impl<R: Read> Read for InTime<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.0.stopped.is_cancelled() || Instant::now() > self.0.deadline { Err(too_late()) } else { self.1.read(buffer) }
+        if self.0.stopped.is_cancelled() || Instant::now() > self.0.deadline {
+            Err(too_late())
+        } else {
+            self.1.read(buffer)
+        }
     }
 }
 

@@ -1,5 +1,6 @@
-//! An attempt asks what it may take from earlier builds, gets its caches as layers under its checkout, and saves those whose key is new.
-//! A cache that cannot be had or saved ends no build: the log says why. Must not know whose work it may take: the servers decide that.
+//! An attempt asks what it may take from earlier builds, gets its caches as layers under its
+//! checkout, and saves those whose key is new. A cache that cannot be had or saved ends no build:
+//! the log says why. Must not know whose work it may take: the servers decide that.
 
 use std::{
     fs, io,
@@ -34,38 +35,58 @@ use swell_system::files::{FileError, failed};
 
 const LOOK_UP_WITHIN: Duration = Duration::from_secs(40);
 
-/// Time to fetch all caches of an attempt, and to save them: well within the hour for which servers keep chunks that nothing names.
+/// Time to fetch all caches of an attempt, and to save them: well within the hour for which servers
+/// keep chunks that nothing names.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(15 * 60);
 
 /// A shorter secret turns up in gigabytes by chance.
 const SECRET_BYTES_MIN: usize = 8;
 
 impl Run {
-    /// Asks what the build may take from earlier ones, and gets its caches onto this runner. Ends it if its inputs are unchanged.
+    /// Asks what the build may take from earlier ones, and gets its caches onto this runner. Ends
+    /// it if its inputs are unchanged.
     ///
     /// Before the checkout, so that sources are newer than all that a cache holds.
-    pub(crate) async fn find_earlier_work(&mut self, mirror: &Mirror, file: &PipelineFile, text: &str) -> Result<(), Stop> {
+    pub(crate) async fn find_earlier_work(
+        &mut self,
+        mirror: &Mirror,
+        file: &PipelineFile,
+        text: &str,
+    ) -> Result<(), Stop> {
         let lookup = self.lookup(mirror, file, text).await?;
         self.acknowledged().await?;
         let remote = self.remote(Instant::now() + LOOK_UP_WITHIN);
-        let offer = self.unless_stopped(remote.ask::<Offer>(CacheCall::Lookup, &lookup)).await?.or_else(|error| {
-            self.line(Phase::Checkout, &format!("building without caches, since asking for them failed: {error}"))?;
-            Ok::<_, Stop>(Offer::default())
-        })?;
-        (self.record.caches, self.record.facts.caches) = (CacheProgress { owner: offer.owner, ..Default::default() }, Vec::new());
+        let offer = self
+            .unless_stopped(remote.ask::<Offer>(CacheCall::Lookup, &lookup))
+            .await?
+            .or_else(|error| {
+                self.line(
+                    Phase::Checkout,
+                    &format!("building without caches, since asking for them failed: {error}"),
+                )?;
+                Ok::<_, Stop>(Offer::default())
+            })?;
+        (self.record.caches, self.record.facts.caches) =
+            (CacheProgress { owner: offer.owner, ..Default::default() }, Vec::new());
         if let Some(earlier) = offer.unchanged_since {
-            let line = format!("tree and image are those of {earlier}: taking its artifact; `swell build --again` builds anyway");
+            let line = format!(
+                "tree and image are those of {earlier}: taking its artifact; `swell build --again` builds anyway"
+            );
             self.line(Phase::Checkout, &line)?;
             return Err(Stop::End(AttemptEnd::Succeeded));
         }
         let deadline = Instant::now() + TRANSFER_WITHIN;
         for (place, (offered, key)) in offer.caches.into_iter().zip(lookup.caches).enumerate() {
-            let mut outcome = CacheOutcome { path: name_of(file, place), ..CacheOutcome::default() };
+            let mut outcome =
+                CacheOutcome { path: name_of(file, place), ..CacheOutcome::default() };
             let remark = match offered {
                 Some(offered) => self.fetch_cache(offered, deadline, &mut outcome).await?,
                 None => String::new(),
             };
-            self.line(Phase::Checkout, &format!("cache {}: {}{remark}", outcome.path, outcome.result.name()))?;
+            self.line(
+                Phase::Checkout,
+                &format!("cache {}: {}{remark}", outcome.path, outcome.result.name()),
+            )?;
             if outcome.result != CacheResult::Hit && offer.scope.is_some() {
                 self.record.caches.unsaved.push((place, key));
             }
@@ -74,7 +95,12 @@ impl Run {
         Ok(())
     }
 
-    async fn lookup(&mut self, mirror: &Mirror, file: &PipelineFile, text: &str) -> Result<Lookup, Stop> {
+    async fn lookup(
+        &mut self,
+        mirror: &Mirror,
+        file: &PipelineFile,
+        text: &str,
+    ) -> Result<Lookup, Stop> {
         let (commit, files) = (self.job.build.commit.clone(), mirror.commit_files());
         let image = match self.record.facts.image {
             Some(digest) => digest.to_string(),
@@ -83,19 +109,33 @@ impl Run {
         // Plain processes see other paths, and all of the machine.
         let system = format!("{image} {}", self.inner.unisolated.is_none());
         // Tags change without a commit, so no other build is known to have had the same history.
-        let sources =
-            if file.build.history { self.job.build.id.to_string() } else { files.tree_id(&commit).await.map_err(stop_for)? };
+        let sources = if file.build.history {
+            self.job.build.id.to_string()
+        } else {
+            files.tree_id(&commit).await.map_err(stop_for)?
+        };
         let inputs = keys::inputs(&self.job.build, &sources, &system, text);
         let mut lookup = Lookup { inputs, caches: Vec::new() };
         if file.cache.is_empty() {
             return Ok(lookup);
         }
-        let (ids, own) = (self.unless_stopped(files.content_ids(&commit)).await?.map_err(stop_for)?, file.clone());
-        let found = move || own.cache.iter().map(|cache| keys::cache_key(&own, cache, &system, &ids)).collect::<Vec<_>>();
+        let (ids, own) = (
+            self.unless_stopped(files.content_ids(&commit)).await?.map_err(stop_for)?,
+            file.clone(),
+        );
+        let found = move || {
+            own.cache
+                .iter()
+                .map(|cache| keys::cache_key(&own, cache, &system, &ids))
+                .collect::<Vec<_>>()
+        };
         let found = self.unless_stopped(self.run_blocking(found)).await??;
         for (place, (key, count)) in found.into_iter().enumerate() {
             if count == 0 {
-                let line = format!("cache {}: no file of the commit matches `key`, so it is never renewed", name_of(file, place));
+                let line = format!(
+                    "cache {}: no file of the commit matches `key`, so it is never renewed",
+                    name_of(file, place)
+                );
                 self.line(Phase::Checkout, &line)?;
             }
             lookup.caches.push(key);
@@ -103,7 +143,8 @@ impl Run {
         Ok(lookup)
     }
 
-    /// Takes the layer of a cache, from the servers if it is not here. Returns the end of the log's line about it.
+    /// Takes the layer of a cache, from the servers if it is not here. Returns the end of the log's
+    /// line about it.
     async fn fetch_cache(
         &mut self,
         offered: OfferedCache,
@@ -111,7 +152,10 @@ impl Run {
         outcome: &mut CacheOutcome,
     ) -> Result<String, Stop> {
         let (began, disk) = (Instant::now(), self.inner.options.caps.each.disk.0);
-        let fetch = move |remote: &Remote, layers: &CacheLayers, folder: &Folder| -> io::Result<PathBuf> {
+        let fetch = move |remote: &Remote,
+                          layers: &CacheLayers,
+                          folder: &Folder|
+              -> io::Result<PathBuf> {
             if let Some(layer) = layers.take(offered.index, folder.path())? {
                 return Ok(layer);
             }
@@ -123,13 +167,16 @@ impl Run {
         };
         let layer = match self.transfer_cache(deadline, fetch).await? {
             Ok(layer) => layer,
-            Err(error) => return Ok(format!("; failed to fetch that of {}: {error}", offered.saved_by)),
+            Err(error) => {
+                return Ok(format!("; failed to fetch that of {}: {error}", offered.saved_by));
+            }
         };
         if !self.record.caches.layers.contains(&layer) {
             self.record.caches.layers.push(layer);
         }
         outcome.result = if offered.is_exact { CacheResult::Hit } else { CacheResult::Fallback };
-        (outcome.restored_from, outcome.restore_time) = (Some(offered.saved_by), Millis(began.elapsed().as_millis() as u64));
+        (outcome.restored_from, outcome.restore_time) =
+            (Some(offered.saved_by), Millis(began.elapsed().as_millis() as u64));
         Ok(format!(", from {}", offered.saved_by))
     }
 
@@ -137,29 +184,44 @@ impl Run {
     pub(crate) async fn restore_caches(&mut self, file: &PipelineFile) -> Result<(), Stop> {
         let began = Instant::now();
         if let Err(why) = self.mount_caches().await? {
-            self.line(Phase::Checkout, &format!("copying the caches, which is slower than mounting them: {why}"))?;
+            self.line(
+                Phase::Checkout,
+                &format!("copying the caches, which is slower than mounting them: {why}"),
+            )?;
             let paths: Vec<_> = file.cache.iter().flat_map(|cache| cache.paths.clone()).collect();
-            let (trees, granted) = (std::mem::take(&mut self.record.caches.layers), self.inner.options.caps.grant(file));
+            let (trees, granted) = (
+                std::mem::take(&mut self.record.caches.layers),
+                self.inner.options.caps.grant(file),
+            );
             let copy = move |remote: &Remote, _: &CacheLayers, folder: &Folder| -> io::Result<()> {
                 // So that the first phase gets the copies handed over too.
                 chown(folder.workspace(), Some(fs::metadata(folder.path())?.uid()), None)?;
                 trees.iter().try_for_each(|tree| {
-                    extract(remote.in_time(Snapshot::of(tree, &paths, u64::MAX)?), &folder.workspace(), u64::MAX)
+                    extract(
+                        remote.in_time(Snapshot::of(tree, &paths, u64::MAX)?),
+                        &folder.workspace(),
+                        u64::MAX,
+                    )
                 })
             };
             if let Err(error) = self.transfer_cache(began + TRANSFER_WITHIN, copy).await? {
                 self.check_space(granted, error.to_string()).await?;
-                return Err(FolderError::from(failed("copy caches to", &self.folder.workspace())(error)).into());
+                return Err(FolderError::from(failed("copy caches to", &self.folder.workspace())(
+                    error,
+                ))
+                .into());
             }
         }
-        for outcome in self.record.facts.caches.iter_mut().filter(|outcome| outcome.restored_from.is_some()) {
+        for outcome in
+            self.record.facts.caches.iter_mut().filter(|outcome| outcome.restored_from.is_some())
+        {
             outcome.restore_time.0 += began.elapsed().as_millis() as u64;
         }
         Ok(())
     }
 
-    /// Makes the workspace an overlay of the caches, unless it is one: a runner that restarts has lost its mounts. The inner error says
-    /// why that cannot be.
+    /// Makes the workspace an overlay of the caches, unless it is one: a runner that restarts has
+    /// lost its mounts. The inner error says why that cannot be.
     pub(crate) async fn mount_caches(&self) -> Result<Result<(), String>, Stop> {
         let (lower, workspace) = (self.record.caches.layers.clone(), self.folder.workspace());
         if lower.is_empty() {
@@ -169,25 +231,38 @@ impl Run {
             return Ok(Err("builds have no volumes here".to_owned()));
         }
         let id_base = self.open_disk().await?;
-        self.run_blocking(move || mount(&lower, &workspace, id_base).map_err(|error| error.to_string())).await
+        self.run_blocking(move || {
+            mount(&lower, &workspace, id_base).map_err(|error| error.to_string())
+        })
+        .await
     }
 
-    /// Saves the caches that were not there under their key, unless that was done before. No process of the build may live.
+    /// Saves the caches that were not there under their key, unless that was done before. No
+    /// process of the build may live.
     pub(crate) async fn save_caches(&mut self, file: &PipelineFile) -> Result<(), Stop> {
-        let (deadline, disk) = (Instant::now() + TRANSFER_WITHIN, self.inner.options.caps.grant(file).disk.0);
+        let (deadline, disk) =
+            (Instant::now() + TRANSFER_WITHIN, self.inner.options.caps.grant(file).disk.0);
         while let Some((place, key)) = self.record.caches.unsaved.pop() {
             self.check_disk().await?;
-            let (owner, paths, secrets) = (self.record.caches.owner, file.cache[place].paths.clone(), self.secrets.clone());
-            let save = move |remote: &Remote, layers: &CacheLayers, folder: &Folder| -> io::Result<(u64, u64)> {
+            let (owner, paths, secrets) =
+                (self.record.caches.owner, file.cache[place].paths.clone(), self.secrets.clone());
+            let save = move |remote: &Remote,
+                             layers: &CacheLayers,
+                             folder: &Folder|
+                  -> io::Result<(u64, u64)> {
                 let read = || Snapshot::of(&folder.workspace(), &paths, disk);
                 // A key of several lines ends in a line break, which `$(cat …)` drops.
                 let trimmed = secrets.iter().map(|(name, value)| (name, value.0.trim_ascii()));
-                let (names, values): (Vec<_>, Vec<_>) = trimmed.filter(|(_, value)| value.len() >= SECRET_BYTES_MIN).unzip();
+                let (names, values): (Vec<_>, Vec<_>) =
+                    trimmed.filter(|(_, value)| value.len() >= SECRET_BYTES_MIN).unzip();
                 if !values.is_empty() {
                     let search = AhoCorasick::new(values).map_err(io::Error::other)?;
-                    let found = search.stream_find_iter(remote.in_time(read()?)).next().transpose()?;
+                    let found =
+                        search.stream_find_iter(remote.in_time(read()?)).next().transpose()?;
                     if let Some(name) = found.map(|found| names[found.pattern().as_usize()]) {
-                        return Err(io::Error::other(format!("it holds the secret `{name}`; keep that out of its paths")));
+                        return Err(io::Error::other(format!(
+                            "it holds the secret `{name}`; keep that out of its paths"
+                        )));
                     }
                 }
                 let snapshot = read()?;
@@ -196,8 +271,9 @@ impl Run {
                     return Err(io::Error::other("the build left nothing at its paths"));
                 }
                 let (index, sent) = remote.upload(owner, key, snapshot)?;
-                if let Err(error) = layers.add(index, bytes, folder.path(), |tree| extract(remote.in_time(read()?), tree, bytes))
-                {
+                if let Err(error) = layers.add(index, bytes, folder.path(), |tree| {
+                    extract(remote.in_time(read()?), tree, bytes)
+                }) {
                     tracing::warn!(%error, "failed to keep a new cache on this runner");
                 }
                 Ok((bytes, sent))
@@ -216,7 +292,12 @@ impl Run {
     }
 
     fn remote(&self, deadline: Instant) -> Remote {
-        Remote { cluster: self.inner.cluster.clone(), attempt: self.key(), deadline, stopped: CancellationToken::new() }
+        Remote {
+            cluster: self.inner.cluster.clone(),
+            attempt: self.key(),
+            deadline,
+            stopped: CancellationToken::new(),
+        }
     }
 
     /// Blocking work that ends with the attempt, or at `deadline`.
@@ -225,9 +306,11 @@ impl Run {
         deadline: Instant,
         work: impl FnOnce(&Remote, &CacheLayers, &Folder) -> T + Send + 'static,
     ) -> Result<T, Stop> {
-        let (remote, inner, folder) = (self.remote(deadline), self.inner.clone(), self.folder.clone());
+        let (remote, inner, folder) =
+            (self.remote(deadline), self.inner.clone(), self.folder.clone());
         let _stop = remote.stopped.clone().drop_guard();
-        self.unless_stopped(self.run_blocking(move || work(&remote, &inner.caches, &folder))).await?
+        self.unless_stopped(self.run_blocking(move || work(&remote, &inner.caches, &folder)))
+            .await?
     }
 }
 
@@ -236,10 +319,12 @@ fn name_of(file: &PipelineFile, place: usize) -> String {
     format!("{:.80}", file.cache[place].paths.first().map_or("", String::as_str))
 }
 
-/// The checkout itself is the upper folder. So no path of a cache is a mount point, which a build could neither remove nor rename.
+/// The checkout itself is the upper folder. So no path of a cache is a mount point, which a build
+/// could neither remove nor rename.
 fn mount(lower: &[PathBuf], workspace: &Path, id_base: u32) -> Result<(), FileError> {
     let disk = workspace.parent().unwrap_or(workspace);
-    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).map_err(failed("read", path));
+    let device =
+        |path: &Path| fs::metadata(path).map(|found| found.dev()).map_err(failed("read", path));
     if device(workspace)? != device(disk)? {
         return Ok(());
     }

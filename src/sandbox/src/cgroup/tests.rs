@@ -12,9 +12,11 @@ const HYBRID: &str = "\
 
 #[test]
 fn controllers_that_share_a_mount_share_a_folder() {
-    let group = Cgroup::with_hierarchies("/groundswell/a", Hierarchies::parse(HYBRID).unwrap()).unwrap();
+    let group =
+        Cgroup::with_hierarchies("/groundswell/a", Hierarchies::parse(HYBRID).unwrap()).unwrap();
     let dirs = group.dirs(&V1_CONTROLLERS);
-    let expected = ["/sys/fs/cgroup/cpu,cpuacct/groundswell/a", "/sys/fs/cgroup/memory/groundswell/a"];
+    let expected =
+        ["/sys/fs/cgroup/cpu,cpuacct/groundswell/a", "/sys/fs/cgroup/memory/groundswell/a"];
     assert_eq!(dirs, expected.map(PathBuf::from));
     assert!(matches!(group.dir_of("pids"), Err(CgroupError::NoController("pids"))));
 }
@@ -40,26 +42,38 @@ fn path_that_could_hit_others_is_refused() {
 #[test]
 fn version_2_limits_are_written_as_documented() {
     let root = tempfile::tempdir().unwrap();
-    let group = Cgroup::with_hierarchies("/groundswell/a", Hierarchies::V2(root.path().to_owned())).unwrap();
+    let group = Cgroup::with_hierarchies("/groundswell/a", Hierarchies::V2(root.path().to_owned()))
+        .unwrap();
     group.create().unwrap();
     let dir = root.path().join("groundswell/a");
     group.limit(&Limits { memory_bytes: Some(1), ..Limits::default() }).unwrap();
     assert!(!dir.join("memory.swap.max").exists(), "the kernel would have refused to create it");
     fs::write(dir.join("memory.swap.max"), "max").unwrap();
-    group.limit(&Limits { memory_bytes: Some(1 << 20), cpu_cores: Some(1.5), pids: Some(7), nofile: None }).unwrap();
+    group
+        .limit(&Limits {
+            memory_bytes: Some(1 << 20),
+            cpu_cores: Some(1.5),
+            pids: Some(7),
+            nofile: None,
+        })
+        .unwrap();
     let read = |name| fs::read_to_string(dir.join(name)).unwrap();
     assert_eq!((read("memory.max"), read("memory.swap.max")), ("1048576".into(), "0".into()));
     assert_eq!((read("cpu.max"), read("pids.max")), ("150000 100000".into(), "7".into()));
     fs::write(dir.join("cpu.stat"), "usage_usec 4200\nuser_usec 1\n").unwrap();
     fs::write(dir.join("memory.events"), "oom 3\noom_kill 2\n").unwrap();
     fs::write(dir.join("memory.peak"), "99\n").unwrap();
-    assert_eq!(group.usage(), Usage { memory_peak_bytes: Some(99), cpu_ms: Some(4), oom_kills: 2, refused_forks: 0 });
+    assert_eq!(
+        group.usage(),
+        Usage { memory_peak_bytes: Some(99), cpu_ms: Some(4), oom_kills: 2, refused_forks: 0 }
+    );
 }
 
 #[test]
 fn processes_are_found_in_groups_below() {
     let root = tempfile::tempdir().unwrap();
-    let group = Cgroup::with_hierarchies("/groundswell/a", Hierarchies::V2(root.path().to_owned())).unwrap();
+    let group = Cgroup::with_hierarchies("/groundswell/a", Hierarchies::V2(root.path().to_owned()))
+        .unwrap();
     let mut expected = BTreeSet::new();
     for (pid, below) in [(7, ""), (8, "b/c")] {
         let dir = root.path().join("groundswell/a").join(below);

@@ -1,5 +1,5 @@
-//! The server names in a TLS ClientHello (RFC 8446, 4.1.2; RFC 6066, 3). Read here, since rustls does not show whether a second name
-//! is encrypted in it.
+//! The server names in a TLS ClientHello (RFC 8446, 4.1.2; RFC 6066, 3). Read here, since rustls
+//! does not show whether a second name is encrypted in it.
 
 const SERVER_NAME: &[u8] = &[0, 0];
 
@@ -37,6 +37,9 @@ pub(super) fn server_names(body: &[u8]) -> Option<Vec<&[u8]>> {
 
 /// Takes bytes that follow their length.
 fn vector<'a>(bytes: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
-    let length = bytes.split_off(..length_bytes)?.iter().fold(0, |length: usize, byte| (length << 8) | usize::from(*byte));
+    let length = bytes
+        .split_off(..length_bytes)?
+        .iter()
+        .fold(0, |length: usize, byte| (length << 8) | usize::from(*byte));
     bytes.split_off(..length)
 }

@@ -1,4 +1,5 @@
-//! Answers a container's look-ups from its list alone. No question is ever passed on, so none can carry data out.
+//! Answers a container's look-ups from its list alone. No question is ever passed on, so none can
+//! carry data out.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
@@ -13,23 +14,36 @@ pub(super) struct Reply {
     pub unlisted: Option<String>,
 }
 
-/// The reply to `query`, if it is one. A listed name has an IPv4 address and no other record; other names do not exist.
+/// The reply to `query`, if it is one. A listed name has an IPv4 address and no other record; other
+/// names do not exist.
 pub(super) fn reply(query: &[u8], addresses: &BTreeMap<String, Ipv4Addr>) -> Option<Reply> {
     let query = Packet::parse(query).ok().filter(|query| !query.has_flags(PacketFlag::RESPONSE))?;
     let question = query.questions.first()?;
     let name = question.qname.to_string().to_ascii_lowercase();
     let mut reply = Packet::new_reply(query.id());
-    reply.set_flags(PacketFlag::AUTHORITATIVE_ANSWER | PacketFlag::RECURSION_DESIRED | PacketFlag::RECURSION_AVAILABLE);
+    reply.set_flags(
+        PacketFlag::AUTHORITATIVE_ANSWER
+            | PacketFlag::RECURSION_DESIRED
+            | PacketFlag::RECURSION_AVAILABLE,
+    );
     reply.questions.push(question.clone());
     let address = addresses.get(&name);
     match address {
         Some(address) if question.qtype == QTYPE::TYPE(TYPE::A) => {
-            reply.answers.push(ResourceRecord::new(question.qname.clone(), CLASS::IN, TTL_S, RData::A((*address).into())));
+            reply.answers.push(ResourceRecord::new(
+                question.qname.clone(),
+                CLASS::IN,
+                TTL_S,
+                RData::A((*address).into()),
+            ));
         }
         Some(_) => {}
         None => *reply.rcode_mut() = RCODE::NameError,
     }
     // Programs ask for the names of their own addresses, and mean to reach nothing by that.
     let is_unlisted = address.is_none() && !name.ends_with(".arpa");
-    Some(Reply { bytes: reply.build_bytes_vec_compressed().ok()?, unlisted: is_unlisted.then_some(name) })
+    Some(Reply {
+        bytes: reply.build_bytes_vec_compressed().ok()?,
+        unlisted: is_unlisted.then_some(name),
+    })
 }

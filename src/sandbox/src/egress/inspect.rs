@@ -1,5 +1,6 @@
-//! Holds what a container sends to the name of the host that it connected to, since one address may serve many names: the name in a TLS
-//! handshake, and that of every plain HTTP request. Sees nothing inside TLS.
+//! Holds what a container sends to the name of the host that it connected to, since one address may
+//! serve many names: the name in a TLS handshake, and that of every plain HTTP request. Sees
+//! nothing inside TLS.
 
 use std::{
     io,
@@ -15,7 +16,8 @@ use swell_model::{build::egress::EgressOutcome, pipeline_file::Destination};
 const HEAD_BYTES_MAX: usize = 32 << 10;
 const HEADERS_MAX: usize = 128;
 
-/// Ports on which nothing but TLS and HTTP passes, so that a lenient server cannot take for a request what is not one here.
+/// Ports on which nothing but TLS and HTTP passes, so that a lenient server cannot take for a
+/// request what is not one here.
 const WEB_PORTS: [u16; 2] = [80, 443];
 
 /// Type and major version of a TLS record with a handshake.
@@ -66,7 +68,8 @@ pub(super) async fn pass_inspected(
 ) -> Result<(), RelayError> {
     let start = read_start(&mut from).await?;
     let is_tls = start == TLS_HANDSHAKE;
-    let is_http = WEB_PORTS.contains(&destination.port) || start.windows(5).any(|word| word.eq_ignore_ascii_case(b"HTTP/"));
+    let is_http = WEB_PORTS.contains(&destination.port)
+        || start.windows(5).any(|word| word.eq_ignore_ascii_case(b"HTTP/"));
     let mut from = io::Cursor::new(start).chain(from);
     if is_tls {
         to.pass(read_hello(&mut from, destination).await?.as_slice()).await?;
@@ -79,7 +82,8 @@ pub(super) async fn pass_inspected(
     Ok(to.pass(from).await?)
 }
 
-/// Enough to tell the protocol: the first line that is not empty, or up to the first byte that is no text.
+/// Enough to tell the protocol: the first line that is not empty, or up to the first byte that is
+/// no text.
 async fn read_start(from: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, RelayError> {
     let (mut start, mut is_blank) = (Vec::new(), true);
     while !from.fill_buf().await?.is_empty() {
@@ -94,24 +98,32 @@ async fn read_start(from: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, R
     Ok(start)
 }
 
-/// The records of a ClientHello, which may be split over any number of them. Only an address may go without a name.
-async fn read_hello(from: &mut (impl AsyncBufRead + Unpin), destination: &Destination) -> Result<Vec<u8>, RelayError> {
+/// The records of a ClientHello, which may be split over any number of them. Only an address may go
+/// without a name.
+async fn read_hello(
+    from: &mut (impl AsyncBufRead + Unpin),
+    destination: &Destination,
+) -> Result<Vec<u8>, RelayError> {
     let (mut records, mut handshake) = (Vec::new(), Vec::new());
     while client_hello::body(&handshake).is_none() {
         let mut header = [0; 5];
         from.read_exact(&mut header).await?;
         let mut fragment = vec![0; usize::from(u16::from_be_bytes([header[3], header[4]]))];
-        require(header.starts_with(&TLS_HANDSHAKE) && records.len() + fragment.len() < HEAD_BYTES_MAX)?;
+        require(
+            header.starts_with(&TLS_HANDSHAKE) && records.len() + fragment.len() < HEAD_BYTES_MAX,
+        )?;
         from.read_exact(&mut fragment).await?;
         records.extend_from_slice(&header);
         records.extend_from_slice(&fragment);
         handshake.append(&mut fragment);
     }
-    require(match client_hello::body(&handshake).and_then(client_hello::server_names).as_deref() {
-        Some([name]) => name.eq_ignore_ascii_case(destination.host.as_bytes()),
-        Some([]) => destination.address().is_some(),
-        _ => false,
-    })?;
+    require(
+        match client_hello::body(&handshake).and_then(client_hello::server_names).as_deref() {
+            Some([name]) => name.eq_ignore_ascii_case(destination.host.as_bytes()),
+            Some([]) => destination.address().is_some(),
+            _ => false,
+        },
+    )?;
     Ok(records)
 }
 
@@ -147,7 +159,10 @@ async fn pass_request(
     }
 }
 
-async fn read_line(from: &mut (impl AsyncBufRead + Unpin), bytes_max: usize) -> Result<Vec<u8>, RelayError> {
+async fn read_line(
+    from: &mut (impl AsyncBufRead + Unpin),
+    bytes_max: usize,
+) -> Result<Vec<u8>, RelayError> {
     let mut line = Vec::new();
     while !line.ends_with(b"\n") {
         require(line.len() < bytes_max)?;
@@ -178,13 +193,16 @@ fn body_after(head: &[u8], destination: &Destination) -> Option<Body> {
     match (values("content-length").as_slice(), values("transfer-encoding").as_slice()) {
         ([], []) => Some(Body::Bytes(0)),
         ([length], []) => number(length, 10).map(Body::Bytes),
-        ([], [coding]) if coding.eq_ignore_ascii_case(b"chunked") && request.version == Some(1) => Some(Body::Chunked),
+        ([], [coding]) if coding.eq_ignore_ascii_case(b"chunked") && request.version == Some(1) => {
+            Some(Body::Chunked)
+        }
         _ => None,
     }
 }
 
 fn number(digits: &[u8], radix: u32) -> Option<u64> {
-    u64::from_str_radix(str::from_utf8(digits).ok().filter(|text| !text.starts_with('+'))?, radix).ok()
+    u64::from_str_radix(str::from_utf8(digits).ok().filter(|text| !text.starts_with('+'))?, radix)
+        .ok()
 }
 
 #[cfg(test)]
@@ -196,7 +214,13 @@ mod tests {
     async fn passed(destination: &str, sent: &[u8]) -> Vec<u8> {
         let bytes = AtomicU64::new(0);
         let mut to = Counted { writer: Vec::new(), bytes: &bytes };
-        pass_inspected(tokio::io::BufReader::with_capacity(1, sent), &mut to, &destination.parse().unwrap()).await.ok();
+        pass_inspected(
+            tokio::io::BufReader::with_capacity(1, sent),
+            &mut to,
+            &destination.parse().unwrap(),
+        )
+        .await
+        .ok();
         assert_eq!(bytes.load(Relaxed), to.writer.len() as u64);
         to.writer
     }
@@ -207,9 +231,16 @@ mod tests {
 
     /// A ClientHello with an extension for each name, and `more`, in records of seven bytes.
     fn hello(names: &[&str], more: &[u8]) -> Vec<u8> {
-        let extension = |name: &&str| [vec![0, 0], sized(&sized(&[vec![0], sized(name.as_bytes())].concat()))].concat();
-        let extensions: Vec<u8> = names.iter().flat_map(extension).chain(more.iter().copied()).collect();
-        let message = [vec![1, 0], sized(&[vec![3; 34], vec![0, 0, 2, 0x13, 1, 1, 0], sized(&extensions)].concat())].concat();
+        let extension = |name: &&str| {
+            [vec![0, 0], sized(&sized(&[vec![0], sized(name.as_bytes())].concat()))].concat()
+        };
+        let extensions: Vec<u8> =
+            names.iter().flat_map(extension).chain(more.iter().copied()).collect();
+        let message = [
+            vec![1, 0],
+            sized(&[vec![3; 34], vec![0, 0, 2, 0x13, 1, 1, 0], sized(&extensions)].concat()),
+        ]
+        .concat();
         message.chunks(7).flat_map(|fragment| [vec![22, 3, 1], sized(fragment)].concat()).collect()
     }
 
@@ -220,10 +251,17 @@ mod tests {
         assert_eq!(passed("10.0.0.1", &nameless).await, nameless);
         let other = hello(&["b.test"], &[]);
         let after_alert = [vec![21, 3, 1, 0, 2, 1, 90], other.clone()].concat();
-        for sent in [nameless, after_alert, hello(&["a.test", "b.test"], &[]), hello(&["a.test"], &[0xfe, 0x0d, 0, 0])] {
+        for sent in [
+            nameless,
+            after_alert,
+            hello(&["a.test", "b.test"], &[]),
+            hello(&["a.test"], &[0xfe, 0x0d, 0, 0]),
+        ] {
             assert_eq!(passed("a.test", &sent).await, b"");
         }
-        for (index, byte) in (0..other.len()).flat_map(|index| [(index, 0), (index, 1), (index, 255)]) {
+        for (index, byte) in
+            (0..other.len()).flat_map(|index| [(index, 0), (index, 1), (index, 255)])
+        {
             let mut damaged = other.clone();
             damaged[index] = byte;
             assert_eq!(passed("a.test", &damaged).await, b"", "{index}");
@@ -248,7 +286,11 @@ mod tests {
             &format!("GET /{} HTTP/1.1\r\nHost: b.test", "x".repeat(HEAD_BYTES_MAX)),
         ] {
             for before in ["", good] {
-                assert_eq!(passed("a.test:81", format!("{before}{bad}\r\n\r\n").as_bytes()).await, before.as_bytes(), "{bad}");
+                assert_eq!(
+                    passed("a.test:81", format!("{before}{bad}\r\n\r\n").as_bytes()).await,
+                    before.as_bytes(),
+                    "{bad}"
+                );
             }
         }
     }

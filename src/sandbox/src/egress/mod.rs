@@ -1,9 +1,11 @@
-//! The only way out of a container, whose network has nothing but loopback: sockets that listen inside it, served by a process outside.
-//! Without that process nothing is reached. Must not know of builds.
+//! The only way out of a container, whose network has nothing but loopback: sockets that listen
+//! inside it, served by a process outside. Without that process nothing is reached. Must not know
+//! of builds.
 //!
 //! - `namespace`: the container's addresses, and the sockets on them
 //! - `process`: starting the relay without privileges, and taking its ledger
-//! - `relay`: serving the sockets; `dns`: answering look-ups; `upstream`: connecting to a listed host
+//! - `relay`: serving the sockets; `dns`: answering look-ups; `upstream`: connecting to a listed
+//!   host
 //! - `inspect`, `client_hello`: holding TLS and HTTP to the name of that host
 
 mod client_hello;

@@ -1,4 +1,5 @@
-//! The inside of a container's network: loopback, an address on it for each listed host, and sockets on those. No route is ever added.
+//! The inside of a container's network: loopback, an address on it for each listed host, and
+//! sockets on those. No route is ever added.
 
 use std::{
     collections::BTreeMap,
@@ -28,18 +29,30 @@ pub(super) struct Sockets {
 /// Sets `lo` up in the network namespace of `pid`. Until then nothing in it can use the network.
 pub(crate) fn raise_loopback(pid: Pid) -> io::Result<()> {
     let flags = (libc::IFF_UP | libc::IFF_RUNNING) as libc::c_short;
-    within(pid, || configure("lo", libc::SIOCSIFFLAGS, |request| request.ifr_ifru.ifru_flags = flags))
+    within(pid, || {
+        configure("lo", libc::SIOCSIFFLAGS, |request| request.ifr_ifru.ifru_flags = flags)
+    })
 }
 
 /// Listens in the network namespace of `pid`.
 pub(super) fn listen(pid: Pid, destinations: &[Destination]) -> io::Result<Sockets> {
     let addresses = addresses(destinations)?;
     within(pid, || {
-        for (index, address) in addresses.values().filter(|address| !address.is_loopback()).enumerate() {
-            for (call, value) in [(libc::SIOCSIFADDR, *address), (libc::SIOCSIFNETMASK, Ipv4Addr::BROADCAST)] {
-                let mut written = libc::sockaddr { sa_family: libc::AF_INET as libc::sa_family_t, sa_data: [0; 14] };
-                written.sa_data[2..6].copy_from_slice(&value.octets().map(|byte| byte as libc::c_char));
-                configure(&format!("lo:{index}"), call, |request| request.ifr_ifru.ifru_addr = written)?;
+        for (index, address) in
+            addresses.values().filter(|address| !address.is_loopback()).enumerate()
+        {
+            for (call, value) in
+                [(libc::SIOCSIFADDR, *address), (libc::SIOCSIFNETMASK, Ipv4Addr::BROADCAST)]
+            {
+                let mut written = libc::sockaddr {
+                    sa_family: libc::AF_INET as libc::sa_family_t,
+                    sa_data: [0; 14],
+                };
+                written.sa_data[2..6]
+                    .copy_from_slice(&value.octets().map(|byte| byte as libc::c_char));
+                configure(&format!("lo:{index}"), call, |request| {
+                    request.ifr_ifru.ifru_addr = written
+                })?;
             }
         }
         let dns = UdpSocket::bind((Ipv4Addr::LOCALHOST, 53))?;
@@ -54,17 +67,27 @@ pub(super) fn listen(pid: Pid, destinations: &[Destination]) -> io::Result<Socke
     })
 }
 
-/// An address stands for itself. A name gets one of those for benchmarks (RFC 2544): some programs trust 127.0.0.0/8 more than others.
+/// An address stands for itself. A name gets one of those for benchmarks (RFC 2544): some programs
+/// trust 127.0.0.0/8 more than others.
 fn addresses(destinations: &[Destination]) -> io::Result<BTreeMap<String, Ipv4Addr>> {
-    let is_free = |address: &Ipv4Addr| destinations.iter().all(|destination| destination.address() != Some(*address));
+    let is_free = |address: &Ipv4Addr| {
+        destinations.iter().all(|destination| destination.address() != Some(*address))
+    };
     let mut free = (1..u8::MAX).map(|last| Ipv4Addr::new(198, 18, 0, last)).filter(is_free);
-    let entry = |destination: &Destination| Some((destination.host.clone(), destination.address().or_else(|| free.next())?));
-    destinations.iter().map(entry).collect::<Option<_>>().ok_or_else(|| io::Error::other("too many hosts"))
+    let entry = |destination: &Destination| {
+        Some((destination.host.clone(), destination.address().or_else(|| free.next())?))
+    };
+    destinations
+        .iter()
+        .map(entry)
+        .collect::<Option<_>>()
+        .ok_or_else(|| io::Error::other("too many hosts"))
 }
 
 /// Does `work` in the network namespace of `pid`, then returns to our own.
 fn within<T>(pid: Pid, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let (theirs, ours) = (File::open(format!("/proc/{pid}/ns/net"))?, File::open("/proc/self/ns/net")?);
+    let (theirs, ours) =
+        (File::open(format!("/proc/{pid}/ns/net"))?, File::open("/proc/self/ns/net")?);
     setns(theirs.as_fd(), CloneFlags::CLONE_NEWNET)?;
     let done = work();
     setns(ours.as_fd(), CloneFlags::CLONE_NEWNET)?;
@@ -72,7 +95,11 @@ fn within<T>(pid: Pid, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
 }
 
 /// Changes an interface of the current network namespace, as in netdevice(7).
-fn configure(interface: &str, call: libc::c_ulong, fill: impl FnOnce(&mut libc::ifreq)) -> io::Result<()> {
+fn configure(
+    interface: &str,
+    call: libc::c_ulong,
+    fill: impl FnOnce(&mut libc::ifreq),
+) -> io::Result<()> {
     let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
     // SAFETY: ifreq is plain data, for which zeroes are valid.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };

@@ -1,5 +1,6 @@
-//! The relay as a child of the shim. It reads what a hostile program sends, so it has no privileges and none of the shim's descriptors. It
-//! stays out of the container's control group, where running out of memory would take the ledger with it.
+//! The relay as a child of the shim. It reads what a hostile program sends, so it has no privileges
+//! and none of the shim's descriptors. It stays out of the container's control group, where running
+//! out of memory would take the ledger with it.
 
 use std::{
     fs,
@@ -44,7 +45,8 @@ pub(crate) struct RelayProcess {
 }
 
 impl RelayProcess {
-    /// Starts the relay, as user and group `id`, for the network of the process `container`. The caller has only one thread.
+    /// Starts the relay, as user and group `id`, for the network of the process `container`. The
+    /// caller has only one thread.
     pub fn start(container: Pid, spec: &EgressSpec, id: u32) -> io::Result<Self> {
         let sockets = listen(container, &spec.destinations)?;
         let (mut control, theirs) = UnixStream::pair()?;
@@ -56,7 +58,9 @@ impl RelayProcess {
         };
         drop(theirs);
         control.set_read_timeout(Some(ANSWER_WITHIN))?;
-        control.read_exact(&mut [0]).map_err(|_| io::Error::other(format!("its relay did not start as user {id}")))?;
+        control
+            .read_exact(&mut [0])
+            .map_err(|_| io::Error::other(format!("its relay did not start as user {id}")))?;
         Ok(Self { pid, control })
     }
 
@@ -71,16 +75,28 @@ impl RelayProcess {
     }
 }
 
-/// The ledger of the container that ran in the shim's folder `dir`. One that was not kept says that it is incomplete.
+/// The ledger of the container that ran in the shim's folder `dir`. One that was not kept says that
+/// it is incomplete.
 pub fn read_ledger(dir: &Path) -> EgressLedger {
-    let kept = fs::read(dir.join(LEDGER_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let kept =
+        fs::read(dir.join(LEDGER_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     kept.unwrap_or_else(|| EgressLedger { is_incomplete: true, ..EgressLedger::default() })
 }
 
-fn become_relay(spec: &EgressSpec, sockets: Sockets, mut control: UnixStream, id: u32) -> io::Result<()> {
+fn become_relay(
+    spec: &EgressSpec,
+    sockets: Sockets,
+    mut control: UnixStream,
+    id: u32,
+) -> io::Result<()> {
     let listeners = sockets.listeners.iter().map(AsRawFd::as_raw_fd);
-    close_all_but(&listeners.chain([0, 1, 2, sockets.dns.as_raw_fd(), control.as_raw_fd()]).collect::<Vec<_>>())?;
-    // SAFETY: takes a number. Its time is not counted as the container's, so it gives way to other work.
+    close_all_but(
+        &listeners
+            .chain([0, 1, 2, sockets.dns.as_raw_fd(), control.as_raw_fd()])
+            .collect::<Vec<_>>(),
+    )?;
+    // SAFETY: takes a number. Its time is not counted as the container's, so it gives way to other
+    // work.
     unsafe { libc::nice(10) };
     unistd::setgroups(&[])?;
     unistd::setgid(Gid::from_raw(id))?;
@@ -88,7 +104,10 @@ fn become_relay(spec: &EgressSpec, sockets: Sockets, mut control: UnixStream, id
     prctl::set_no_new_privs()?;
     prctl::set_pdeathsig(Signal::SIGKILL)?;
     prctl::set_name(c"swell-relay")?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(RESOLVERS_MAX).build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(RESOLVERS_MAX)
+        .build()?;
     control.write_all(b"!")?;
     control.set_nonblocking(true)?;
     let served = runtime.block_on(serve(spec.clone(), sockets, control));
@@ -98,10 +117,12 @@ fn become_relay(spec: &EgressSpec, sockets: Sockets, mut control: UnixStream, id
 }
 
 fn close_all_but(needed: &[RawFd]) -> io::Result<()> {
-    let open: Vec<RawFd> =
-        fs::read_dir("/proc/self/fd")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect();
+    let open: Vec<RawFd> = fs::read_dir("/proc/self/fd")?
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+        .collect();
     for fd in open.into_iter().filter(|fd| !needed.contains(fd)) {
-        // SAFETY: their owners are the shim's values, which this process neither uses nor drops. That includes its log.
+        // SAFETY: their owners are the shim's values, which this process neither uses nor drops.
+        // That includes its log.
         unsafe { libc::close(fd) };
     }
     Ok(())

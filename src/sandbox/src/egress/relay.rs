@@ -1,5 +1,6 @@
-//! Serves the sockets inside a container and counts what passes. The socket that accepted a connection decides where it leads, never
-//! anything that the container sends. A connection lasts as long as the container at most.
+//! Serves the sockets inside a container and counts what passes. The socket that accepted a
+//! connection decides where it leads, never anything that the container sends. A connection lasts
+//! as long as the container at most.
 
 use std::{
     collections::BTreeMap,
@@ -54,21 +55,45 @@ struct Traffic {
 }
 
 /// Serves until the shim closes its side of `control`, then answers there with the ledger.
-pub(super) async fn serve(spec: EgressSpec, sockets: Sockets, control: std::os::unix::net::UnixStream) -> io::Result<()> {
+pub(super) async fn serve(
+    spec: EgressSpec,
+    sockets: Sockets,
+    control: std::os::unix::net::UnixStream,
+) -> io::Result<()> {
     let upstream = Upstream::new(spec.settings, spec.protected);
-    let relay = Arc::new(Relay { upstream, connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)), ledger: Mutex::default() });
-    tokio::spawn(Arc::clone(&relay).answer(UdpSocket::from_std(sockets.dns)?, sockets.addresses, spec.hides_names));
-    let routes: Vec<_> = spec.destinations.into_iter().map(|destination| Arc::new((destination, Traffic::default()))).collect();
+    let relay = Arc::new(Relay {
+        upstream,
+        connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+        ledger: Mutex::default(),
+    });
+    tokio::spawn(Arc::clone(&relay).answer(
+        UdpSocket::from_std(sockets.dns)?,
+        sockets.addresses,
+        spec.hides_names,
+    ));
+    let routes: Vec<_> = spec
+        .destinations
+        .into_iter()
+        .map(|destination| Arc::new((destination, Traffic::default())))
+        .collect();
     for (listener, route) in sockets.listeners.into_iter().zip(&routes) {
-        tokio::spawn(Arc::clone(&relay).accept(TcpListener::from_std(listener)?, Arc::clone(route)));
+        tokio::spawn(
+            Arc::clone(&relay).accept(TcpListener::from_std(listener)?, Arc::clone(route)),
+        );
     }
     let mut control = UnixStream::from_std(control)?;
     control.read_u8().await.ok();
     let mut ledger = relay.ledger().clone();
     for (destination, traffic) in routes.iter().map(|route| &**route) {
-        let (sent_bytes, received_bytes) = (traffic.sent.load(Relaxed), traffic.received.load(Relaxed));
+        let (sent_bytes, received_bytes) =
+            (traffic.sent.load(Relaxed), traffic.received.load(Relaxed));
         if (sent_bytes, received_bytes) != (0, 0) {
-            ledger.add(EgressEntry { count: 0, sent_bytes, received_bytes, ..entry(destination, EgressOutcome::Reached) });
+            ledger.add(EgressEntry {
+                count: 0,
+                sent_bytes,
+                received_bytes,
+                ..entry(destination, EgressOutcome::Reached)
+            });
         }
     }
     control.write_all(&serde_json::to_vec(&ledger)?).await
@@ -83,7 +108,12 @@ impl Relay {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn answer(self: Arc<Self>, socket: UdpSocket, addresses: BTreeMap<String, Ipv4Addr>, hides_names: bool) {
+    async fn answer(
+        self: Arc<Self>,
+        socket: UdpSocket,
+        addresses: BTreeMap<String, Ipv4Addr>,
+        hides_names: bool,
+    ) {
         let mut query = [0; 512];
         loop {
             let Ok((length, asker)) = socket.recv_from(&mut query).await else {
@@ -92,7 +122,11 @@ impl Relay {
             };
             let Some(reply) = dns::reply(&query[..length], &addresses) else { continue };
             if let Some(name) = reply.unlisted.as_deref() {
-                self.ledger().add(EgressEntry::once(if hides_names { "*" } else { name }, None, EgressOutcome::NotListed));
+                self.ledger().add(EgressEntry::once(
+                    if hides_names { "*" } else { name },
+                    None,
+                    EgressOutcome::NotListed,
+                ));
             }
             socket.send_to(&reply.bytes, asker).await.ok();
         }
@@ -120,15 +154,27 @@ impl Relay {
     }
 
     /// Connects before the container has sent anything: in some protocols the server speaks first.
-    async fn carry(&self, inside: &mut TcpStream, destination: &Destination, traffic: &Traffic) -> Result<(), RelayError> {
+    async fn carry(
+        &self,
+        inside: &mut TcpStream,
+        destination: &Destination,
+        traffic: &Traffic,
+    ) -> Result<(), RelayError> {
         let mut outside = self.upstream.connect(destination).await.map_err(RelayError::Refused)?;
         self.ledger().add(entry(destination, EgressOutcome::Reached));
         inside.set_nodelay(true)?;
         outside.set_nodelay(true)?;
-        let ((from_inside, to_inside), (from_outside, to_outside)) = (inside.split(), outside.split());
+        let ((from_inside, to_inside), (from_outside, to_outside)) =
+            (inside.split(), outside.split());
         let outward = async {
             let mut to = Counted { writer: to_outside, bytes: &traffic.sent };
-            match pass_inspected(BufReader::with_capacity(BUFFER_BYTES, from_inside), &mut to, destination).await {
+            match pass_inspected(
+                BufReader::with_capacity(BUFFER_BYTES, from_inside),
+                &mut to,
+                destination,
+            )
+            .await
+            {
                 Err(refusal @ RelayError::Refused(_)) => Err(refusal),
                 // A host that no longer reads may have said why, which is still to arrive.
                 Ok(()) | Err(RelayError::Broken(_)) => Ok(to.writer.shutdown().await.ok()),

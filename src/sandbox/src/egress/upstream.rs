@@ -1,5 +1,6 @@
-//! Connects to a listed host, directly or through the site's proxy. The address that is judged is the one that is connected to, so a name
-//! that changes its address gains nothing. Must not know what is sent.
+//! Connects to a listed host, directly or through the site's proxy. The address that is judged is
+//! the one that is connected to, so a name that changes its address gains nothing. Must not know
+//! what is sent.
 
 use std::{
     io::{self, ErrorKind},
@@ -34,7 +35,8 @@ const ADDRESS_WITHIN: Duration = Duration::from_secs(5);
 /// Time after which the next address is tried beside those that have not answered (RFC 8305, 5).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
-/// Sockets for such tries, beyond one for each connection. With the relay's others they fit the usual limit of 1,024 descriptors.
+/// Sockets for such tries, beyond one for each connection. With the relay's others they fit the
+/// usual limit of 1,024 descriptors.
 const SPARE_SOCKETS_MAX: usize = 64;
 
 /// The longest answer of a proxy.
@@ -54,17 +56,31 @@ impl Upstream {
     }
 
     pub async fn connect(&self, destination: &Destination) -> Result<TcpStream, EgressOutcome> {
-        let pinned = self.settings.hosts.iter().find(|(name, _)| name.eq_ignore_ascii_case(&destination.host));
+        let pinned = self
+            .settings
+            .hosts
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(&destination.host));
         let pinned = pinned.map(|(_, address)| *address);
-        match self.settings.proxy_for(&destination.host, destination.port).filter(|_| pinned.is_none()) {
-            Some(proxy) => {
-                timeout(CONNECT_WITHIN, self.through(proxy, destination)).await.unwrap_or(Err(EgressOutcome::ProxyFailed))
-            }
-            None => timeout(CONNECT_WITHIN, self.directly(destination, pinned)).await.unwrap_or(Err(EgressOutcome::Unreachable)),
+        match self
+            .settings
+            .proxy_for(&destination.host, destination.port)
+            .filter(|_| pinned.is_none())
+        {
+            Some(proxy) => timeout(CONNECT_WITHIN, self.through(proxy, destination))
+                .await
+                .unwrap_or(Err(EgressOutcome::ProxyFailed)),
+            None => timeout(CONNECT_WITHIN, self.directly(destination, pinned))
+                .await
+                .unwrap_or(Err(EgressOutcome::Unreachable)),
         }
     }
 
-    async fn directly(&self, destination: &Destination, pinned: Option<IpAddr>) -> Result<TcpStream, EgressOutcome> {
+    async fn directly(
+        &self,
+        destination: &Destination,
+        pinned: Option<IpAddr>,
+    ) -> Result<TcpStream, EgressOutcome> {
         let addresses = match pinned {
             Some(address) => vec![address],
             None => resolve(destination.to_string()).await,
@@ -72,7 +88,11 @@ impl Upstream {
         self.connect_to_any(destination, addresses).await
     }
 
-    async fn connect_to_any(&self, destination: &Destination, addresses: Vec<IpAddr>) -> Result<TcpStream, EgressOutcome> {
+    async fn connect_to_any(
+        &self,
+        destination: &Destination,
+        addresses: Vec<IpAddr>,
+    ) -> Result<TcpStream, EgressOutcome> {
         let mut failure = None;
         let (mut tries, mut spares) = (JoinSet::new(), Vec::new());
         for address in alternate_families(addresses) {
@@ -92,7 +112,8 @@ impl Upstream {
                 }
             }
             tries.spawn(try_address(address, destination.port));
-            if let Ok(Some(Ok(Some(stream)))) = timeout(NEXT_ADDRESS_AFTER, tries.join_next()).await {
+            if let Ok(Some(Ok(Some(stream)))) = timeout(NEXT_ADDRESS_AFTER, tries.join_next()).await
+            {
                 return Ok(stream);
             }
         }
@@ -105,12 +126,21 @@ impl Upstream {
     }
 
     /// The proxy resolves names, so only what is written can be judged.
-    async fn through(&self, proxy: &Proxy, destination: &Destination) -> Result<TcpStream, EgressOutcome> {
-        let is_it =
-            |machine: &str| machine.rsplit_once(':').is_some_and(|(host, _)| host.eq_ignore_ascii_case(&destination.host));
+    async fn through(
+        &self,
+        proxy: &Proxy,
+        destination: &Destination,
+    ) -> Result<TcpStream, EgressOutcome> {
+        let is_it = |machine: &str| {
+            machine
+                .rsplit_once(':')
+                .is_some_and(|(host, _)| host.eq_ignore_ascii_case(&destination.host))
+        };
         match destination.address() {
             Some(address) => self.judge(destination, address.into()).await?,
-            None if self.protected.iter().any(|(machine, _)| is_it(machine)) => return Err(EgressOutcome::ProtectedAddress),
+            None if self.protected.iter().any(|(machine, _)| is_it(machine)) => {
+                return Err(EgressOutcome::ProtectedAddress);
+            }
             None => {}
         }
         tunnel(proxy, destination).await.map_err(|_| EgressOutcome::ProxyFailed)
@@ -119,12 +149,16 @@ impl Upstream {
     async fn judge(&self, destination: &Destination, address: IpAddr) -> Result<(), EgressOutcome> {
         let mut protected: Vec<IpAddr> = Vec::new();
         for (machine, known) in &self.protected {
-            let find = async { Some(resolve(machine.clone()).await).filter(|found| !found.is_empty()).ok_or(()) };
+            let find = async {
+                Some(resolve(machine.clone()).await).filter(|found| !found.is_empty()).ok_or(())
+            };
             if let Ok(addresses) = known.get_or_try_init(|| find).await {
                 protected.extend(addresses);
             }
         }
-        let is_ours = [address, final_address(address)].iter().any(|address| protected.contains(address) || is_local(*address));
+        let is_ours = [address, final_address(address)]
+            .iter()
+            .any(|address| protected.contains(address) || is_local(*address));
         self.settings.judge(destination, address, is_ours)
     }
 }
@@ -133,28 +167,41 @@ async fn resolve(host_and_port: String) -> Vec<IpAddr> {
     lookup_host(host_and_port).await.into_iter().flatten().map(|socket| socket.ip()).collect()
 }
 
-/// IPv6 and IPv4 addresses in turn, from the family of the first on, and within a family in the resolver's order (RFC 8305, 4).
+/// IPv6 and IPv4 addresses in turn, from the family of the first on, and within a family in the
+/// resolver's order (RFC 8305, 4).
 fn alternate_families(addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     let first_is_ipv6 = addresses.first().is_some_and(IpAddr::is_ipv6);
-    let (first, second): (Vec<IpAddr>, Vec<IpAddr>) = addresses.iter().partition(|address| address.is_ipv6() == first_is_ipv6);
-    (0..addresses.len()).flat_map(|index| [first.get(index), second.get(index)]).flatten().copied().collect()
+    let (first, second): (Vec<IpAddr>, Vec<IpAddr>) =
+        addresses.iter().partition(|address| address.is_ipv6() == first_is_ipv6);
+    (0..addresses.len())
+        .flat_map(|index| [first.get(index), second.get(index)])
+        .flatten()
+        .copied()
+        .collect()
 }
 
 async fn try_address(address: IpAddr, port: u16) -> Option<TcpStream> {
     timeout(ADDRESS_WITHIN, TcpStream::connect((address, port))).await.ok()?.ok()
 }
 
-/// Whether this machine has `address`; in doubt it has. Nothing is sent. Binding alone would succeed with `ip_nonlocal_bind`.
+/// Whether this machine has `address`; in doubt it has. Nothing is sent. Binding alone would
+/// succeed with `ip_nonlocal_bind`.
 fn is_local(address: IpAddr) -> bool {
     let used = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect((address, 9)));
-    !used.is_err_and(|error| matches!(error.kind(), ErrorKind::AddrNotAvailable | ErrorKind::NetworkUnreachable))
+    !used.is_err_and(|error| {
+        matches!(error.kind(), ErrorKind::AddrNotAvailable | ErrorKind::NetworkUnreachable)
+    })
 }
 
-/// Opens a tunnel with CONNECT. Nothing of the proxy's answer reaches the container: an error page may quote the password.
+/// Opens a tunnel with CONNECT. Nothing of the proxy's answer reaches the container: an error page
+/// may quote the password.
 async fn tunnel(proxy: &Proxy, destination: &Destination) -> io::Result<TcpStream> {
     let mut request = format!("CONNECT {destination} HTTP/1.1\r\nHost: {destination}\r\n");
     if let Some(login) = &proxy.login {
-        request += &format!("Proxy-Authorization: Basic {}\r\n", STANDARD.encode(percent_decode_str(login).collect::<Vec<u8>>()));
+        request += &format!(
+            "Proxy-Authorization: Basic {}\r\n",
+            STANDARD.encode(percent_decode_str(login).collect::<Vec<u8>>())
+        );
     }
     let mut stream = TcpStream::connect(proxy.address.as_str()).await?;
     stream.write_all((request + "\r\n").as_bytes()).await?;
@@ -162,7 +209,8 @@ async fn tunnel(proxy: &Proxy, destination: &Destination) -> io::Result<TcpStrea
     while answer.len() < ANSWER_BYTES_MAX && !answer.ends_with(b"\r\n\r\n") {
         answer.push(stream.read_u8().await?);
     }
-    let is_open = answer.ends_with(b"\r\n\r\n") && (answer.starts_with(b"HTTP/1.1 2") || answer.starts_with(b"HTTP/1.0 2"));
+    let is_open = answer.ends_with(b"\r\n\r\n")
+        && (answer.starts_with(b"HTTP/1.1 2") || answer.starts_with(b"HTTP/1.0 2"));
     if is_open { Ok(stream) } else { Err(ErrorKind::ConnectionRefused.into()) }
 }
 
@@ -204,11 +252,20 @@ mod tests {
         }
 
         fn upstream(&self, allowed: &[IpAddr]) -> Upstream {
-            let allow = allowed.iter().map(|address| format!("{address}:{}", self.destination.port).try_into().unwrap());
-            Upstream::new(NetworkSettings { allow: Some(allow.collect()), ..NetworkSettings::default() }, Vec::new())
+            let allow = allowed
+                .iter()
+                .map(|address| format!("{address}:{}", self.destination.port).try_into().unwrap());
+            Upstream::new(
+                NetworkSettings { allow: Some(allow.collect()), ..NetworkSettings::default() },
+                Vec::new(),
+            )
         }
 
-        async fn reach(&self, upstream: &Upstream, addresses: &[IpAddr]) -> Result<IpAddr, EgressOutcome> {
+        async fn reach(
+            &self,
+            upstream: &Upstream,
+            addresses: &[IpAddr],
+        ) -> Result<IpAddr, EgressOutcome> {
             let stream = upstream.connect_to_any(&self.destination, addresses.to_vec()).await?;
             Ok(stream.peer_addr().unwrap().ip())
         }
@@ -218,7 +275,8 @@ mod tests {
     async fn silent_addresses_do_not_hold_up_one_that_answers() {
         let host = Host::new().await;
         let upstream = host.upstream(&[SILENT, ANSWERING]);
-        let reached = timeout(ADDRESS_WITHIN, host.reach(&upstream, &[SILENT, SILENT, ANSWERING])).await;
+        let reached =
+            timeout(ADDRESS_WITHIN, host.reach(&upstream, &[SILENT, SILENT, ANSWERING])).await;
         assert_eq!(reached, Ok(Ok(ANSWERING)));
     }
 
@@ -248,9 +306,14 @@ mod tests {
 
     #[test]
     fn families_alternate_from_that_of_the_first_address() {
-        let parse = |text: &str| text.split(' ').map(|address| address.parse().unwrap()).collect::<Vec<IpAddr>>();
+        let parse = |text: &str| {
+            text.split(' ').map(|address| address.parse().unwrap()).collect::<Vec<IpAddr>>()
+        };
         assert_eq!(alternate_families(parse("::1 ::2 ::3 1.0.0.1")), parse("::1 1.0.0.1 ::2 ::3"));
-        assert_eq!(alternate_families(parse("1.0.0.1 1.0.0.2 ::1 ::2 ::3")), parse("1.0.0.1 ::1 1.0.0.2 ::2 ::3"));
+        assert_eq!(
+            alternate_families(parse("1.0.0.1 1.0.0.2 ::1 ::2 ::3")),
+            parse("1.0.0.1 ::1 1.0.0.2 ::2 ::3")
+        );
     }
 
     #[tokio::test]
@@ -258,6 +321,9 @@ mod tests {
         let host = Host::new().await;
         let upstream = host.upstream(&[REFUSING]);
         assert_eq!(host.reach(&upstream, &[ANSWERING]).await, Err(EgressOutcome::ProtectedAddress));
-        assert_eq!(host.reach(&upstream, &[ANSWERING, REFUSING, ANSWERING]).await, Err(EgressOutcome::Unreachable));
+        assert_eq!(
+            host.reach(&upstream, &[ANSWERING, REFUSING, ANSWERING]).await,
+            Err(EgressOutcome::Unreachable)
+        );
     }
 }

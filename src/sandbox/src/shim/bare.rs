@@ -1,5 +1,6 @@
-//! A plain process without control group or namespaces, for machines that forbid both. What it starts is found by being a
-//! descendant of the shim (its subreaper), and after the shim's death by a mark in the environment.
+//! A plain process without control group or namespaces, for machines that forbid both. What it
+//! starts is found by being a descendant of the shim (its subreaper), and after the shim's death by
+//! a mark in the environment.
 
 use std::{
     collections::BTreeSet,
@@ -24,25 +25,30 @@ use super::{
 /// Names the shim's folder to those who look for what a killed shim left.
 const MARK: &str = "SWELL_SHIM_DIR";
 
-/// The link in the shim's folder to a private one in memory, and the secrets by way of it. Nothing can be mounted here.
+/// The link in the shim's folder to a private one in memory, and the secrets by way of it. Nothing
+/// can be mounted here.
 const SECRETS_LINK: &str = "secrets";
 const SECRETS: &str = "secrets/files";
 
 pub(super) fn start(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<Child, Failure> {
     if secrets.gives_any() {
-        let private = unistd::mkdtemp("/dev/shm/swell-XXXXXX").map_err(|errno| not_written(errno.into()))?;
+        let private =
+            unistd::mkdtemp("/dev/shm/swell-XXXXXX").map_err(|errno| not_written(errno.into()))?;
         symlink(private, dir.join(SECRETS_LINK)).map_err(not_written)?;
         secrets.write(&dir.join(SECRETS), unistd::geteuid().as_raw()).map_err(not_written)?;
     }
     child::start(dir, spec, &environment(dir, spec), || child::limit_open_files(spec.limits.nofile))
 }
 
-/// The command's environment, with the mark by which it is found. Paths of secrets lead to where they really are.
+/// The command's environment, with the mark by which it is found. Paths of secrets lead to where
+/// they really are.
 pub(super) fn environment(dir: &Path, spec: &ShimSpec) -> Vec<(String, String)> {
     let mut env = child::environment(spec, &[]);
     env.push((MARK.to_owned(), dir.to_string_lossy().into_owned()));
     let secrets = dir.join(SECRETS);
-    for (_, value) in env.iter_mut().filter(|(_, value)| Path::new(value).starts_with(SECRETS_FOLDER)) {
+    for (_, value) in
+        env.iter_mut().filter(|(_, value)| Path::new(value).starts_with(SECRETS_FOLDER))
+    {
         *value = value.replacen(SECRETS_FOLDER, &secrets.to_string_lossy(), 1);
     }
     with_variables(env, variables_in(&fs::canonicalize(&secrets).unwrap_or(secrets)))
@@ -57,8 +63,8 @@ pub(super) fn remove_secrets(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Kills every descendant of this process and reaps it; returns how `child` ended if it was reaped here. `child` is `None`
-/// once it was reaped: its id may be somebody else's by then.
+/// Kills every descendant of this process and reaps it; returns how `child` ended if it was reaped
+/// here. `child` is `None` once it was reaped: its id may be somebody else's by then.
 pub(super) fn kill_descendants(child: Option<Pid>, max_wait: Duration) -> Option<Outcome> {
     let started = Instant::now();
     let mut ended = None;
@@ -85,7 +91,8 @@ pub(super) fn children_of(parent: Pid) -> Vec<Pid> {
     let parent = parent.to_string();
     let is_child = |pid: &i32| {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.split(' ').nth(1) == Some(parent.as_str()))
+        stat.rsplit_once(") ")
+            .is_some_and(|(_, rest)| rest.split(' ').nth(1) == Some(parent.as_str()))
     };
     all_pids().filter(is_child).map(Pid::from_raw).collect()
 }
@@ -95,7 +102,8 @@ fn all_pids() -> impl Iterator<Item = i32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// Without the shim: kills what it had started in `dir`, as far as its environment tells. True when nothing is left.
+/// Without the shim: kills what it had started in `dir`, as far as its environment tells. True when
+/// nothing is left.
 pub(super) fn kill_marked(dir: &Path, child: Option<&ProcessRef>, max_wait: Duration) -> bool {
     let started = Instant::now();
     let mark = format!("{MARK}={}", dir.display());
@@ -106,7 +114,8 @@ pub(super) fn kill_marked(dir: &Path, child: Option<&ProcessRef>, max_wait: Dura
     let marked = || {
         let has_mark = |pid: &i32| {
             let environ = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-            *pid != own && environ.split(|byte| *byte == 0).any(|variable| variable == mark.as_bytes())
+            *pid != own
+                && environ.split(|byte| *byte == 0).any(|variable| variable == mark.as_bytes())
         };
         all_pids().filter(has_mark).collect::<BTreeSet<_>>()
     };

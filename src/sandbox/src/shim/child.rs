@@ -1,5 +1,5 @@
-//! Forking and executing a plain command, with the shim able to record it first and to say what went wrong. Must not know
-//! which isolation is wanted: that is the closure it is given.
+//! Forking and executing a plain command, with the shim able to record it first and to say what
+//! went wrong. Must not know which isolation is wanted: that is the closure it is given.
 
 use std::{
     ffi::CString,
@@ -37,21 +37,30 @@ pub(super) struct Child {
     pub relay: Option<RelayProcess>,
 }
 
-/// Starts `spec.command` with `env`. `setup` runs in the child, just before the change of directory, and says in words what
-/// failed. The command is executed only after `child.pid` is on disk; when the shim dies before that, the child ends itself.
+/// Starts `spec.command` with `env`. `setup` runs in the child, just before the change of
+/// directory, and says in words what failed. The command is executed only after `child.pid` is on
+/// disk; when the shim dies before that, the child ends itself.
 pub(super) fn start(
     dir: &Path,
     spec: &ShimSpec,
     env: &[(String, String)],
     setup: impl FnOnce() -> Result<(), String>,
 ) -> Result<Child, Failure> {
-    let pipe = || pipe2(OFlag::O_CLOEXEC).map_err(|errno| failure(format!("creating a pipe: {errno}")));
+    let pipe =
+        || pipe2(OFlag::O_CLOEXEC).map_err(|errno| failure(format!("creating a pipe: {errno}")));
     let (mut stdout, mut child_stdout) = pipe()?;
     let (stderr, mut child_stderr) = pipe()?;
-    let input = spec.input.map(input::open).transpose().map_err(|errno| failure(format!("opening its input: {errno}")))?;
+    let input = spec
+        .input
+        .map(input::open)
+        .transpose()
+        .map_err(|errno| failure(format!("opening its input: {errno}")))?;
     if let Some(terminal) = input.as_ref().filter(|_| spec.input != Some(Input::Pipe)) {
-        let copy = |end: &OwnedFd| end.try_clone().map_err(|error| failure(format!("opening its terminal: {error}")));
-        (stdout, child_stdout, child_stderr) = (copy(&terminal.shim)?, copy(&terminal.command)?, copy(&terminal.command)?);
+        let copy = |end: &OwnedFd| {
+            end.try_clone().map_err(|error| failure(format!("opening its terminal: {error}")))
+        };
+        (stdout, child_stdout, child_stderr) =
+            (copy(&terminal.shim)?, copy(&terminal.command)?, copy(&terminal.command)?);
     }
     let (to_child, child_stdin) = input.map(|ends| (ends.shim, ends.command)).unzip();
     let (go_read, go_write) = pipe()?;
@@ -61,7 +70,13 @@ pub(super) fn start(
         ForkResult::Parent { child } => child,
         ForkResult::Child => {
             drop((go_write, status_read));
-            let why = match become_command(spec, env, setup, go_read, (child_stdin.as_ref(), &child_stdout, &child_stderr)) {
+            let why = match become_command(
+                spec,
+                env,
+                setup,
+                go_read,
+                (child_stdin.as_ref(), &child_stdout, &child_stderr),
+            ) {
                 Ok(never) => match never {},
                 Err(why) => why,
             };
@@ -84,8 +99,9 @@ pub(super) fn start(
     Ok(Child { pid, stdout, stderr, relay: None })
 }
 
-/// Reaps one child that has ended; `None` while all of them run. The `waitpid` of nix would not do: it reaps a child that a real-time signal
-/// ended, and then returns `EINVAL` in place of its status.
+/// Reaps one child that has ended; `None` while all of them run. The `waitpid` of nix would not do:
+/// it reaps a child that a real-time signal ended, and then returns `EINVAL` in place of its
+/// status.
 pub(super) fn reap_ended() -> nix::Result<Option<(Pid, Outcome)>> {
     loop {
         let mut status = 0;
@@ -122,8 +138,12 @@ fn become_command(
         return Err("the shim ended first".to_owned());
     }
     unistd::setsid().map_err(|errno| format!("starting a session: {errno}"))?;
-    unistd::dup2_stdout(stdout).and_then(|()| unistd::dup2_stderr(stderr)).map_err(|errno| format!("redirecting: {errno}"))?;
-    stdin.map_or(Ok(()), unistd::dup2_stdin).map_err(|errno| format!("redirecting its input: {errno}"))?;
+    unistd::dup2_stdout(stdout)
+        .and_then(|()| unistd::dup2_stderr(stderr))
+        .map_err(|errno| format!("redirecting: {errno}"))?;
+    stdin
+        .map_or(Ok(()), unistd::dup2_stdin)
+        .map_err(|errno| format!("redirecting its input: {errno}"))?;
     if matches!(spec.input, Some(Input::Terminal { .. })) {
         input::take_terminal().map_err(|errno| format!("taking its terminal: {errno}"))?;
     }
@@ -132,16 +152,26 @@ fn become_command(
 }
 
 /// Turns this process into `spec.command`; returns only when that failed.
-pub(super) fn execute(spec: &ShimSpec, env: &[(String, String)]) -> Result<std::convert::Infallible, String> {
-    unistd::chdir(&spec.cwd).map_err(|errno| format!("changing to working directory {}: {errno}", spec.cwd.display()))?;
+pub(super) fn execute(
+    spec: &ShimSpec,
+    env: &[(String, String)],
+) -> Result<std::convert::Infallible, String> {
+    unistd::chdir(&spec.cwd).map_err(|errno| {
+        format!("changing to working directory {}: {errno}", spec.cwd.display())
+    })?;
     let path = env.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, value)| value);
     let program = find_program(&spec.command[0], path)?;
-    let text = |text: &str| CString::new(text).map_err(|_| "a text contains a zero byte".to_owned());
+    let text =
+        |text: &str| CString::new(text).map_err(|_| "a text contains a zero byte".to_owned());
     let argv = spec.command.iter().map(|arg| text(arg)).collect::<Result<Vec<_>, _>>()?;
-    let envp = env.iter().map(|(name, value)| text(&format!("{name}={value}"))).collect::<Result<Vec<_>, _>>()?;
+    let envp = env
+        .iter()
+        .map(|(name, value)| text(&format!("{name}={value}")))
+        .collect::<Result<Vec<_>, _>>()?;
     let program_text = text(&program.to_string_lossy())?;
     reset_inherited().map_err(|errno| format!("resetting signals and huge pages: {errno}"))?;
-    unistd::execve(&program_text, &argv, &envp).map_err(|errno| format!("executing {}: {errno}", program.display()))
+    unistd::execve(&program_text, &argv, &envp)
+        .map_err(|errno| format!("executing {}: {errno}", program.display()))
 }
 
 /// As a shell does, with the rights that the command will have.
@@ -149,8 +179,11 @@ fn find_program(name: &str, path: &str) -> Result<PathBuf, String> {
     if name.contains('/') {
         return Ok(PathBuf::from(name));
     }
-    let executable = |path: &PathBuf| path.metadata().is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0);
-    let mut places = path.split(':').filter(|place| !place.is_empty()).map(|place| Path::new(place).join(name));
+    let executable = |path: &PathBuf| {
+        path.metadata().is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
+    };
+    let mut places =
+        path.split(':').filter(|place| !place.is_empty()).map(|place| Path::new(place).join(name));
     places.find(executable).ok_or_else(|| format!("`{name}` is not in PATH ({path})"))
 }
 

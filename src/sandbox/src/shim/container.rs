@@ -1,9 +1,10 @@
-//! An OCI container made with youki's libcontainer: stages its root in a mount namespace of the shim's own, creates it,
-//! raises its loopback and starts it. The one place (with `oci`) that knows libcontainer.
+//! An OCI container made with youki's libcontainer: stages its root in a mount namespace of the
+//! shim's own, creates it, raises its loopback and starts it. The one place (with `oci`) that knows
+//! libcontainer.
 //!
-//! The root lives on a tmpfs that only the shim's mount namespace sees, for two reasons: the container's root is a nobody
-//! who could not walk through `/var/lib/groundswell` to sources below it, and when the shim dies, however it dies, the
-//! mounts die with it.
+//! The root lives on a tmpfs that only the shim's mount namespace sees, for two reasons: the
+//! container's root is a nobody who could not walk through `/var/lib/groundswell` to sources below
+//! it, and when the shim dies, however it dies, the mounts die with it.
 
 use std::{
     collections::HashMap,
@@ -20,7 +21,10 @@ use libcontainer::{
     container::{Container, builder::ContainerBuilder},
     oci_spec::runtime::Spec,
     syscall::syscall::SyscallType,
-    workload::{Executor, ExecutorError, ExecutorSetEnvsError, ExecutorValidationError, default::DefaultExecutor},
+    workload::{
+        Executor, ExecutorError, ExecutorSetEnvsError, ExecutorValidationError,
+        default::DefaultExecutor,
+    },
 };
 use nix::{
     fcntl::{OFlag, ResolveFlag, open},
@@ -50,12 +54,20 @@ use crate::egress::{RelayProcess, raise_loopback};
 use crate::overlay::Overlay;
 use swell_system::{files::FileError, removal::remove_tree};
 
-/// Places that exist on every system; the first that hides nothing we need gets the staging tmpfs (seen by the shim only).
+/// Places that exist on every system; the first that hides nothing we need gets the staging tmpfs
+/// (seen by the shim only).
 const STAGING_PLACES: [&str; 5] = ["/mnt", "/media", "/srv", "/opt", "/home"];
-/// The paths besides `/usr` through which programs are found. Links are copied, and folders are bound like it.
-const SYSTEM_DIRS: [&str; 9] = ["bin", "sbin", "lib", "lib32", "lib64", "libx32", "libo32", "libn32", "etc/alternatives"];
+/// The paths besides `/usr` through which programs are found. Links are copied, and folders are
+/// bound like it.
+const SYSTEM_DIRS: [&str; 9] =
+    ["bin", "sbin", "lib", "lib32", "lib64", "libx32", "libo32", "libn32", "etc/alternatives"];
 
-pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secrets: &ShimSecrets) -> Result<Child, Failure> {
+pub(super) fn start(
+    dir: &Path,
+    spec: &ShimSpec,
+    container: &ContainerSpec,
+    secrets: &ShimSecrets,
+) -> Result<Child, Failure> {
     let mut staged = stage(dir, container).map_err(|error| Failure {
         what: "prepare the container's root".to_owned(),
         why: error.to_string(),
@@ -64,16 +76,24 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secr
     if secrets.gives_any() {
         let source = staged.place.join("secrets");
         secrets.write(&source, container.id_base).map_err(not_written)?;
-        staged.binds.push(ResolvedBind { source, destination: SECRETS_FOLDER.into(), read_only: true });
+        staged.binds.push(ResolvedBind {
+            source,
+            destination: SECRETS_FOLDER.into(),
+            read_only: true,
+        });
     }
-    let pipe = || output_pipe(container.id_base).map_err(|error| failure(format!("creating a pipe: {error}")));
+    let pipe = || {
+        output_pipe(container.id_base).map_err(|error| failure(format!("creating a pipe: {error}")))
+    };
     let (stdout, child_stdout) = pipe()?;
     let (stderr, child_stderr) = pipe()?;
     // The last of its ids is not mapped into the container.
-    let (egress, relay_id) = (container.egress.as_deref(), container.id_base + (ContainerSpec::ID_COUNT - 1));
+    let (egress, relay_id) =
+        (container.egress.as_deref(), container.id_base + (ContainerSpec::ID_COUNT - 1));
     let mut container = create(spec, container, &staged, child_stdout, child_stderr)?;
     swell_system::crash::point("shim::after_create");
-    let pid = container.pid().ok_or_else(|| failure("libcontainer gave no process id".to_owned()))?;
+    let pid =
+        container.pid().ok_or_else(|| failure("libcontainer gave no process id".to_owned()))?;
     let pid = Pid::from_raw(pid.as_raw());
     write_process(&dir.join(CHILD_PID_FILE), pid).map_err(|error| failure(error.to_string()))?;
     swell_system::crash::point("shim::after_child");
@@ -87,8 +107,9 @@ pub(super) fn start(dir: &Path, spec: &ShimSpec, container: &ContainerSpec, secr
     Ok(Child { pid, stdout, stderr, relay })
 }
 
-/// The reading and the writing end of a pipe that `owner` can open anew, as `> /dev/stderr` does. By opening it for reading, a build
-/// only takes back what it wrote itself: whatever reaches the shim is masked.
+/// The reading and the writing end of a pipe that `owner` can open anew, as `> /dev/stderr` does.
+/// By opening it for reading, a build only takes back what it wrote itself: whatever reaches the
+/// shim is masked.
 fn output_pipe(owner: u32) -> io::Result<(OwnedFd, OwnedFd)> {
     let (reader, writer) = pipe2(OFlag::O_CLOEXEC)?;
     fchown(&writer, Some(owner), None)?;
@@ -112,7 +133,8 @@ fn create(
     stderr: OwnedFd,
 ) -> Result<Container, Failure> {
     // Else the container would have the groups of whoever started us.
-    unistd::setgroups(&[]).map_err(|errno| failure(format!("giving up supplementary groups: {errno}")))?;
+    unistd::setgroups(&[])
+        .map_err(|errno| failure(format!("giving up supplementary groups: {errno}")))?;
     // Our own hard limit may be 0, which the container's root could not raise.
     if let Err(errno) = setrlimit(Resource::RLIMIT_CORE, oci::NO_CORE_DUMPS, oci::NO_CORE_DUMPS) {
         tracing::warn!(%errno, "failed to turn off core dumps to piped handlers");
@@ -135,7 +157,8 @@ fn create(
         .map_err(|error| failure(chain(&error)))
 }
 
-/// libcontainer's own way of executing, after undoing the shim's own settings: filtered, and bound to the shim's life.
+/// libcontainer's own way of executing, after undoing the shim's own settings: filtered, and bound
+/// to the shim's life.
 #[derive(Clone)]
 struct Execute(DefaultExecutor);
 
@@ -149,9 +172,11 @@ impl Executor for Execute {
     }
 
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
-        // Process 1 dies with the shim, and its pid namespace with it: a build whose output nobody reads is of no use.
-        let prepared =
-            prctl::set_pdeathsig(Signal::SIGKILL).and_then(|()| reset_inherited()).and_then(|()| filters::install_in_container());
+        // Process 1 dies with the shim, and its pid namespace with it: a build whose output nobody
+        // reads is of no use.
+        let prepared = prctl::set_pdeathsig(Signal::SIGKILL)
+            .and_then(|()| reset_inherited())
+            .and_then(|()| filters::install_in_container());
         let error = match prepared {
             Ok(()) => match self.0.exec(spec) {
                 Ok(()) => return Ok(()),
@@ -159,7 +184,8 @@ impl Executor for Execute {
             },
             Err(errno) => errno.to_string(),
         };
-        // The shim no longer listens for errors; the output is where a person will look. 126 as a shell says it.
+        // The shim no longer listens for errors; the output is where a person will look. 126 as a
+        // shell says it.
         eprintln!("cannot execute the command: {error}");
         std::process::exit(126)
     }
@@ -176,12 +202,18 @@ struct Staged {
 }
 
 impl Staged {
-    /// Mounts the folders of `/etc` here, from where they propagate into the created container. libcontainer takes four times as long for
-    /// each, and reads the table of mounts a dozen times before that.
+    /// Mounts the folders of `/etc` here, from where they propagate into the created container.
+    /// libcontainer takes four times as long for each, and reads the table of mounts a dozen times
+    /// before that.
     fn add_etc_dirs(&self) -> Result<(), StageError> {
         self.etc_dirs.iter().try_for_each(|host| {
-            let tree = copy_mounts(host, ResolveFlag::empty(), libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NODEV);
-            tree.and_then(|tree| attach(&tree, &below(&self.root, host))).map_err(filing("binding", host))
+            let tree = copy_mounts(
+                host,
+                ResolveFlag::empty(),
+                libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NODEV,
+            );
+            tree.and_then(|tree| attach(&tree, &below(&self.root, host)))
+                .map_err(filing("binding", host))
         })
     }
 }
@@ -205,19 +237,27 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
         move |errno| StageError::Mount(what, errno)
     };
     unshare(CloneFlags::CLONE_NEWNS).map_err(mounting("making a mount namespace"))?;
-    // Slave: what the machine unmounts later disappears here too, so that we keep no disk busy; nothing goes back.
+    // Slave: what the machine unmounts later disappears here too, so that we keep no disk busy;
+    // nothing goes back.
     let none: Option<&str> = None;
-    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none).map_err(mounting("making mounts private"))?;
+    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
+        .map_err(mounting("making mounts private"))?;
     // Opened before anything is covered, and in the namespace in which they will be bound.
     let sources = container.binds.iter().map(open_source).collect::<Result<Vec<_>, _>>()?;
     let system = fs::canonicalize("/usr").unwrap_or_else(|_| "/usr".into());
     let place = STAGING_PLACES
         .iter()
         .map(Path::new)
-        .find(|place| place.is_dir() && !place.is_symlink() && !dir.starts_with(place) && !system.starts_with(place))
+        .find(|place| {
+            place.is_dir()
+                && !place.is_symlink()
+                && !dir.starts_with(place)
+                && !system.starts_with(place)
+        })
         .ok_or(StageError::NoPlace)?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-    mount(Some("groundswell"), place, Some("tmpfs"), flags, Some("mode=0755,size=16m")).map_err(mounting("mounting a tmpfs"))?;
+    mount(Some("groundswell"), place, Some("tmpfs"), flags, Some("mode=0755,size=16m"))
+        .map_err(mounting("mounting a tmpfs"))?;
     let (root, held) = (place.join("root"), place.join("binds"));
     make_dir(&root)?;
     make_dir(&held)?;
@@ -240,30 +280,42 @@ fn stage(dir: &Path, container: &ContainerSpec) -> Result<Staged, StageError> {
         }
         let what = format!("binding {}", bind.source.display());
         let from = format!("/proc/self/fd/{}", source.fd.as_raw_fd());
-        mount(Some(from.as_str()), &point, none, MsFlags::MS_BIND | MsFlags::MS_REC, none).map_err(mounting(&what))?;
+        mount(Some(from.as_str()), &point, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)
+            .map_err(mounting(&what))?;
         if bind.owned_by_container {
-            crate::overlay::hand_over(&point, container.id_base).map_err(filing("handing over", &bind.source))?;
+            crate::overlay::hand_over(&point, container.id_base)
+                .map_err(filing("handing over", &bind.source))?;
         }
-        // The mount point, where it is on the root itself; below another bind the container's root makes it.
+        // The mount point, where it is on the root itself; below another bind the container's root
+        // makes it.
         let inside = below(&root, &bind.destination);
-        if !container.binds[..index].iter().any(|other| bind.destination.starts_with(&other.destination)) {
+        if !container.binds[..index]
+            .iter()
+            .any(|other| bind.destination.starts_with(&other.destination))
+        {
             make_dirs(&root, if is_dir { &inside } else { inside.parent().unwrap_or(&root) })?;
             if !is_dir && !inside.exists() {
                 file(&inside)?;
             }
         }
-        binds.push(ResolvedBind { source: point, destination: bind.destination.clone(), read_only: bind.read_only });
+        binds.push(ResolvedBind {
+            source: point,
+            destination: bind.destination.clone(),
+            read_only: bind.read_only,
+        });
     }
     if let Some(ImageSpec { layers, scratch }) = &container.image {
-        Overlay { lower: layers, upper: &root, scratch, id_base: container.id_base }.mount(&mounted)?;
+        Overlay { lower: layers, upper: &root, scratch, id_base: container.id_base }
+            .mount(&mounted)?;
     }
     // So that the mounts of `Staged::add_etc_dirs` reach the container.
     mount(none, place, none, MsFlags::MS_SHARED, none).map_err(mounting("sharing a tmpfs"))?;
     Ok(Staged { place, root: mounted, binds, etc_dirs })
 }
 
-/// Makes the folder that takes the writes to an image. All mount points are in it before it is mounted: they hide whatever the image has
-/// in their places, so no link of the image is followed on this machine.
+/// Makes the folder that takes the writes to an image. All mount points are in it before it is
+/// mounted: they hide whatever the image has in their places, so no link of the image is followed
+/// on this machine.
 fn upper_layer(image: &ImageSpec) -> Result<PathBuf, StageError> {
     remove_tree(&image.scratch).map_err(filing("removing", &image.scratch))?;
     let upper = image.scratch.join("upper");
@@ -282,8 +334,10 @@ struct Source {
 
 fn open_source(bind: &Bind) -> Result<Source, StageError> {
     let opening = |errno| StageError::Mount(format!("opening {}", bind.source.display()), errno);
-    let fd = open(&bind.source, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).map_err(opening)?;
-    let is_dir = fs::metadata(format!("/proc/self/fd/{}", fd.as_raw_fd())).is_ok_and(|meta| meta.is_dir());
+    let fd =
+        open(&bind.source, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty()).map_err(opening)?;
+    let is_dir =
+        fs::metadata(format!("/proc/self/fd/{}", fd.as_raw_fd())).is_ok_and(|meta| meta.is_dir());
     Ok(Source { fd, is_dir })
 }
 
@@ -301,7 +355,8 @@ fn make_dir(path: &Path) -> Result<(), StageError> {
     fs::DirBuilder::new().mode(0o755).create(path).map_err(filing("creating", path))
 }
 
-/// `path` and what is missing between it and `root`; a link on the way (`/bin` → `usr/bin`) is refused, not followed.
+/// `path` and what is missing between it and `root`; a link on the way (`/bin` → `usr/bin`) is
+/// refused, not followed.
 fn make_dirs(root: &Path, path: &Path) -> Result<(), StageError> {
     let mut current = root.to_owned();
     for part in path.strip_prefix(root).unwrap_or(path).components() {
@@ -309,7 +364,11 @@ fn make_dirs(root: &Path, path: &Path) -> Result<(), StageError> {
         current.push(part);
         match fs::symlink_metadata(&current) {
             Ok(meta) if meta.is_dir() => {}
-            Ok(_) => return Err(filing("binding onto", &current)(io::Error::other("it is a link or a file in the image"))),
+            Ok(_) => {
+                return Err(filing("binding onto", &current)(io::Error::other(
+                    "it is a link or a file in the image",
+                )));
+            }
             Err(_) => make_dir(&current)?,
         }
     }
@@ -328,7 +387,8 @@ fn build_root(root: &Path, etc_dirs: &[PathBuf], id_base: u32) -> Result<(), Sta
 
 /// `/usr` and what belongs to it, as this machine lays it out.
 fn host_system(root: &Path) -> Result<Vec<ResolvedBind>, StageError> {
-    let read_only = |path: PathBuf| ResolvedBind { source: path.clone(), destination: path, read_only: true };
+    let read_only =
+        |path: PathBuf| ResolvedBind { source: path.clone(), destination: path, read_only: true };
     let mut binds = vec![read_only("/usr".into())];
     for name in SYSTEM_DIRS {
         let host = Path::new("/").join(name);

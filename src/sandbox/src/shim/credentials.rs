@@ -26,18 +26,32 @@ impl Credentials {
     /// Looks up the names in `process`. The error says which one is unknown.
     pub fn of(process: &ProcessSpec) -> Result<Self, String> {
         let (name, uid, gid, mut groups) = match &process.account {
-            Account::Dynamic { name, id } => (name, Uid::from_raw(*id), Gid::from_raw(*id), Vec::new()),
+            Account::Dynamic { name, id } => {
+                (name, Uid::from_raw(*id), Gid::from_raw(*id), Vec::new())
+            }
             Account::Named(name) => {
                 let user = found("user", name, User::from_name(name))?;
                 let text = CString::new(name.as_str()).map_err(|error| error.to_string())?;
-                (name, user.uid, user.gid, found("user", name, unistd::getgrouplist(&text, user.gid).map(Some))?)
+                (
+                    name,
+                    user.uid,
+                    user.gid,
+                    found("user", name, unistd::getgrouplist(&text, user.gid).map(Some))?,
+                )
             }
         };
         for group in &process.groups {
             groups.push(found("group", group, Group::from_name(group))?.gid);
         }
-        let capabilities = process.capabilities.iter().map(|name| name.parse()).collect::<Result<_, CapsError>>();
-        Ok(Self { name: name.clone(), uid, gid, groups, capabilities: capabilities.map_err(|error| error.to_string())? })
+        let capabilities =
+            process.capabilities.iter().map(|name| name.parse()).collect::<Result<_, CapsError>>();
+        Ok(Self {
+            name: name.clone(),
+            uid,
+            gid,
+            groups,
+            capabilities: capabilities.map_err(|error| error.to_string())?,
+        })
     }
 
     pub fn identity(&self) -> Identity<'_> {
@@ -54,15 +68,20 @@ impl Credentials {
         let of_capabilities = |error: CapsError| format!("setting capabilities: {error}");
         let bounding = caps::read(None, CapSet::Bounding).map_err(of_capabilities)?;
         if let Some(missing) = self.capabilities.difference(&bounding).next() {
-            return Err(format!("{missing} is granted, but the agent lacks it; see `CapabilityBoundingSet` in its unit"));
+            return Err(format!(
+                "{missing} is granted, but the agent lacks it; see `CapabilityBoundingSet` in its unit"
+            ));
         }
         for capability in bounding.difference(&self.capabilities) {
             caps::drop(None, CapSet::Bounding, *capability).map_err(of_capabilities)?;
         }
-        self.switch_user().map_err(|errno| format!("becoming {} ({}): {errno}", self.name, self.uid))?;
+        self.switch_user()
+            .map_err(|errno| format!("becoming {} ({}): {errno}", self.name, self.uid))?;
         // Ambient ones outlast the execution of the command; they must be in the other sets first.
         let sets = [CapSet::Effective, CapSet::Inheritable, CapSet::Permitted, CapSet::Ambient];
-        sets.into_iter().try_for_each(|set| caps::set(None, set, &self.capabilities)).map_err(of_capabilities)
+        sets.into_iter()
+            .try_for_each(|set| caps::set(None, set, &self.capabilities))
+            .map_err(of_capabilities)
     }
 
     fn switch_user(&self) -> nix::Result<()> {

@@ -1,7 +1,10 @@
-//! The kernel's filters around an instance or a container: system calls (seccomp) and ports (Landlock). Must not know what runs in them.
+//! The kernel's filters around an instance or a container: system calls (seccomp) and ports
+//! (Landlock). Must not know what runs in them.
 
 use landlock::{AccessNet, NetPort, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetError};
-use libseccomp::{ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall, error::SeccompError};
+use libseccomp::{
+    ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall, error::SeccompError,
+};
 use nix::{
     errno::Errno,
     sys::{
@@ -13,10 +16,12 @@ use nix::{
 use super::oci;
 use crate::syscalls;
 
-/// The filter of every container, as the build script compiled it: instructions of the type `sock_filter`.
+/// The filter of every container, as the build script compiled it: instructions of the type
+/// `sock_filter`.
 const CONTAINER_FILTER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/container.bpf"));
 
-/// SMC and Multipath TCP take the ports of TCP, and Landlock does not see them. Programs that try them fall back to TCP.
+/// SMC and Multipath TCP take the ports of TCP, and Landlock does not see them. Programs that try
+/// them fall back to TCP.
 const PROTOCOLS_OVER_TCP: [u64; 2] = [256, 262];
 
 /// The addresses that a process may bind.
@@ -24,11 +29,13 @@ const PROTOCOLS_OVER_TCP: [u64; 2] = [256, 262];
 pub(super) enum Binding<'a> {
     /// These ports, and those that the kernel chooses.
     Ports(&'a [u16]),
-    /// None, for probes: a Landlock domain of their own would hide the instance's processes from them.
+    /// None, for probes: a Landlock domain of their own would hide the instance's processes from
+    /// them.
     Nothing,
 }
 
-/// Filters this process and all that it starts, for good. `granted` are system calls beyond those of builds.
+/// Filters this process and all that it starts, for good. `granted` are system calls beyond those
+/// of builds.
 pub(super) fn install(granted: &[String], binding: Binding<'_>) -> Result<(), String> {
     prctl::set_no_new_privs().map_err(|errno| format!("giving up new privileges: {errno}"))?;
     // Fails only below a hard limit of 0, which the operator chose.
@@ -42,16 +49,22 @@ pub(super) fn install(granted: &[String], binding: Binding<'_>) -> Result<(), St
 
 /// Filters the system calls of a container's first process and all that it starts, for good.
 pub(super) fn install_in_container() -> nix::Result<()> {
-    let len = u16::try_from(CONTAINER_FILTER.len() / size_of::<libc::sock_filter>()).map_err(|_| Errno::E2BIG)?;
+    let len = u16::try_from(CONTAINER_FILTER.len() / size_of::<libc::sock_filter>())
+        .map_err(|_| Errno::E2BIG)?;
     let program = libc::sock_fprog { len, filter: CONTAINER_FILTER.as_ptr().cast_mut().cast() };
-    // SAFETY: the kernel only copies the `len` instructions, which needs no alignment, as seccomp(2) documents.
-    Errno::result(unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program) }).map(drop)
+    // SAFETY: the kernel only copies the `len` instructions, which needs no alignment, as
+    // seccomp(2) documents.
+    Errno::result(unsafe {
+        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program)
+    })
+    .map(drop)
 }
 
 /// Restricts as much as this kernel can; the agent warns at its start where that is nothing.
 fn restrict_ports(ports: &[u16]) -> Result<(), RulesetError> {
     let bind = AccessNet::BindTcp | AccessNet::BindUdp;
-    let rules = ports.iter().chain(&[0]).map(|port| Ok::<_, RulesetError>(NetPort::new(*port, bind)));
+    let rules =
+        ports.iter().chain(&[0]).map(|port| Ok::<_, RulesetError>(NetPort::new(*port, bind)));
     Ruleset::default().handle_access(bind)?.create()?.add_rules(rules)?.restrict_self().map(drop)
 }
 
@@ -59,8 +72,13 @@ fn close_other_ways_to_ports(binding: Binding<'_>) -> Result<(), SeccompError> {
     let mut filter = ScmpFilterContext::new(ScmpAction::Allow)?;
     for protocol in PROTOCOLS_OVER_TCP {
         // The kernel ignores the upper half of the argument.
-        let is_asked = ScmpArgCompare::new(2, ScmpCompareOp::MaskedEqual(u32::MAX.into()), protocol);
-        filter.add_rule_conditional(ScmpAction::Errno(libc::EPROTONOSUPPORT), ScmpSyscall::from_name("socket")?, &[is_asked])?;
+        let is_asked =
+            ScmpArgCompare::new(2, ScmpCompareOp::MaskedEqual(u32::MAX.into()), protocol);
+        filter.add_rule_conditional(
+            ScmpAction::Errno(libc::EPROTONOSUPPORT),
+            ScmpSyscall::from_name("socket")?,
+            &[is_asked],
+        )?;
     }
     if matches!(binding, Binding::Nothing) {
         filter.add_rule(ScmpAction::Errno(libc::EACCES), ScmpSyscall::from_name("bind")?)?;

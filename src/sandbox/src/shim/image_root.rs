@@ -1,7 +1,9 @@
-//! Mounts an OCI image as the root of an instance. What the instance writes to it is kept in memory, and ends with it.
+//! Mounts an OCI image as the root of an instance. What the instance writes to it is kept in
+//! memory, and ends with it.
 //!
-//! The image may be hostile, and this runs as root. So everything is prepared in the upper folder, which hides what the image has in the
-//! same places, and no link of the image is followed while the machine's files are in reach.
+//! The image may be hostile, and this runs as root. So everything is prepared in the upper folder,
+//! which hides what the image has in the same places, and no link of the image is followed while
+//! the machine's files are in reach.
 
 use std::{
     fs::{self, File},
@@ -25,7 +27,8 @@ pub(super) struct Identity<'a> {
     pub gid: u32,
 }
 
-/// Mounts `image` below `scratch`, which is empty and in memory, and returns the place. `furnish` fills the upper folder first.
+/// Mounts `image` below `scratch`, which is empty and in memory, and returns the place. `furnish`
+/// fills the upper folder first.
 pub(super) fn mount(
     image: &ServiceImage,
     scratch: &Path,
@@ -36,41 +39,62 @@ pub(super) fn mount(
     let etc = upper.join("etc");
     [&etc, &root].into_iter().try_for_each(fs::create_dir_all)?;
     furnish(&upper)?;
-    let [users, groups] = ["etc/passwd", "etc/group"].map(|path| read_topmost(&image.layers, path).unwrap_or_default());
+    let [users, groups] = ["etc/passwd", "etc/group"]
+        .map(|path| read_topmost(&image.layers, path).unwrap_or_default());
     let (uid, gid) = owner(&image.user, &users, &groups).ok_or_else(|| {
-        io::Error::other(format!("the image is made for the user `{}`, whom its /etc/passwd lacks", image.user))
+        io::Error::other(format!(
+            "the image is made for the user `{}`, whom its /etc/passwd lacks",
+            image.user
+        ))
     })?;
     let Identity { name, uid: own_uid, gid: own_gid } = own;
-    fs::write(etc.join("passwd"), format!("{name}:x:{own_uid}:{own_gid}::/tmp:/usr/sbin/nologin\n{users}"))?;
+    fs::write(
+        etc.join("passwd"),
+        format!("{name}:x:{own_uid}:{own_gid}::/tmp:/usr/sbin/nologin\n{users}"),
+    )?;
     fs::write(etc.join("group"), format!("{name}:x:{own_gid}:\n{groups}"))?;
     // An instance is in the machine's network.
     for file in ["hosts", "hostname", "resolv.conf"] {
         fs::write(etc.join(file), fs::read(Path::new("/etc").join(file)).unwrap_or_default())?;
     }
     let overlay = Overlay { lower: &image.layers, upper: &upper, scratch, id_base: own_uid };
-    overlay.mount_mapped(&root, [&swapping(uid, own_uid), &swapping(gid, own_gid)]).map_err(io::Error::other)?;
+    overlay
+        .mount_mapped(&root, [&swapping(uid, own_uid), &swapping(gid, own_gid)])
+        .map_err(io::Error::other)?;
     Ok(root)
 }
 
 fn read_topmost(layers: &[PathBuf], path: &str) -> Option<String> {
     layers.iter().find_map(|layer| {
-        let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
-        let (file, mut bytes) = (File::from(openat2(File::open(layer).ok()?, path, how).ok()?), Vec::new());
+        let how = OpenHow::new()
+            .flags(OFlag::O_RDONLY | OFlag::O_CLOEXEC)
+            .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
+        let (file, mut bytes) =
+            (File::from(openat2(File::open(layer).ok()?, path, how).ok()?), Vec::new());
         file.take(LIST_BYTES_MAX).read_to_end(&mut bytes).ok()?;
         Some(String::from_utf8_lossy(&bytes).into_owned())
     })
 }
 
-/// The user and group id of `user`, by the rules of OCI's image configuration. Layers have no ids above 65535.
+/// The user and group id of `user`, by the rules of OCI's image configuration. Layers have no ids
+/// above 65535.
 fn owner(user: &str, users: &str, groups: &str) -> Option<(u32, u32)> {
     let find = |list: &str, name: &str, place: usize| -> Option<u32> {
         let mut lines = list.lines().map(|line| line.split(':').collect::<Vec<_>>());
-        lines.find(|fields| fields[0] == name || fields.get(2) == Some(&name))?.get(place)?.parse().ok()
+        lines
+            .find(|fields| fields[0] == name || fields.get(2) == Some(&name))?
+            .get(place)?
+            .parse()
+            .ok()
     };
     let (user, group) = user.split_once(':').unwrap_or((user, ""));
     let user = if ["", "root"].contains(&user) { "0" } else { user };
     let uid = user.parse().ok().or_else(|| find(users, user, 2))?;
-    let gid = if group.is_empty() { find(users, user, 3) } else { group.parse().ok().or_else(|| find(groups, group, 2)) };
+    let gid = if group.is_empty() {
+        find(users, user, 3)
+    } else {
+        group.parse().ok().or_else(|| find(groups, group, 2))
+    };
     Some((uid.min(65_535), gid.unwrap_or(0).min(65_535)))
 }
 
@@ -85,7 +109,11 @@ fn swapping(one: u32, other: u32) -> String {
         (high, low, u32::from(low < high)),
         (high + 1, high + 1, u32::MAX - high - 1),
     ];
-    ranges.into_iter().filter(|(.., count)| *count > 0).map(|(from, to, count)| format!("{from} {to} {count}\n")).collect()
+    ranges
+        .into_iter()
+        .filter(|(.., count)| *count > 0)
+        .map(|(from, to, count)| format!("{from} {to} {count}\n"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -94,7 +122,8 @@ mod tests {
 
     #[test]
     fn user_is_found_by_name_or_number() {
-        let of = |user| owner(user, "root:x:0:0::/:/bin/sh\napp:x:1000:1001::/:/bin/sh", "staff:x:50:");
+        let of =
+            |user| owner(user, "root:x:0:0::/:/bin/sh\napp:x:1000:1001::/:/bin/sh", "staff:x:50:");
         assert_eq!(
             ["", "app", "1000", "app:staff", "7:8", "7"].map(of),
             [(0, 0), (1000, 1001), (1000, 1001), (1000, 50), (7, 8), (7, 0)].map(Some)

@@ -1,5 +1,5 @@
-//! The standard input of a command that a person runs: a pipe or a terminal, fed from the named pipe [`INPUT_FILE`]. Must not know who
-//! writes to that.
+//! The standard input of a command that a person runs: a pipe or a terminal, fed from the named
+//! pipe [`INPUT_FILE`]. Must not know who writes to that.
 
 use std::{fs::File, io, os::fd::OwnedFd, path::Path};
 
@@ -11,7 +11,8 @@ use nix::{
 
 use swell_model::task::Input;
 
-/// The named pipe in a shim's folder from which a command with input reads. Whoever starts the shim makes it.
+/// The named pipe in a shim's folder from which a command with input reads. Whoever starts the shim
+/// makes it.
 pub const INPUT_FILE: &str = "input";
 
 /// Both ends of a command's input.
@@ -25,7 +26,8 @@ pub(super) fn open(input: Input) -> nix::Result<Ends> {
     let Input::Terminal { rows, columns } = input else {
         return pipe2(OFlag::O_CLOEXEC).map(|(command, shim)| Ends { shim, command });
     };
-    let terminal = openpty(&Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }, None)?;
+    let terminal =
+        openpty(&Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }, None)?;
     for end in [&terminal.master, &terminal.slave] {
         fcntl(end, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC))?;
     }
@@ -38,7 +40,8 @@ pub(super) fn take_terminal() -> nix::Result<()> {
     nix::errno::Errno::result(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) }).map(drop)
 }
 
-/// Copies the named pipe in `dir` to `command` on a thread, until its writer closes it. Call it after the last fork.
+/// Copies the named pipe in `dir` to `command` on a thread, until its writer closes it. Call it
+/// after the last fork.
 pub(super) fn forward(dir: &Path, command: OwnedFd) {
     let (path, mut command) = (dir.join(INPUT_FILE), File::from(command));
     std::thread::spawn(move || {

@@ -1,5 +1,6 @@
-//! `swell shim DIR`: the process that owns one container or one instance, single-threaded and outliving whoever started it.
-//! Must not know of builds, releases or servers: everything it needs is in `DIR/spec.json`, but for [`ShimSecrets`].
+//! `swell shim DIR`: the process that owns one container or one instance, single-threaded and
+//! outliving whoever started it. Must not know of builds, releases or servers: everything it needs
+//! is in `DIR/spec.json`, but for [`ShimSecrets`].
 //!
 //! What is in `DIR` (all readable by its owner only):
 //!
@@ -16,13 +17,14 @@
 //! | `confined` | the namespaces of an instance are whole, and probes may join them |
 //! | `secrets` | without isolation: a link to the folder in memory that holds them |
 //!
-//! Signals to the shim: SIGTERM or SIGINT stop politely (`stop` in the spec), SIGUSR1 kills at once; both end with an exit
-//! record. SIGKILL leaves things behind that [`reap`] removes.
+//! Signals to the shim: SIGTERM or SIGINT stop politely (`stop` in the spec), SIGUSR1 kills at
+//! once; both end with an exit record. SIGKILL leaves things behind that [`reap`] removes.
 //!
-//! Crash points, in the order in which they are passed: `shim::before_pid`, `shim::before_spool`, `shim::before_child`,
-//! `shim::after_create` (containers: created, not started), `shim::after_child` (recorded), `shim::after_start`,
-//! `shim::on_stop` (stop signal received), `shim::before_kill` (the command ended, leftovers not yet killed),
-//! `shim::before_exit_record`, `shim::after_exit_record`, `shim::before_cleanup`, `shim::after_cleanup`.
+//! Crash points, in the order in which they are passed: `shim::before_pid`, `shim::before_spool`,
+//! `shim::before_child`, `shim::after_create` (containers: created, not started),
+//! `shim::after_child` (recorded), `shim::after_start`, `shim::on_stop` (stop signal received),
+//! `shim::before_kill` (the command ended, leftovers not yet killed), `shim::before_exit_record`,
+//! `shim::after_exit_record`, `shim::before_cleanup`, `shim::after_cleanup`.
 
 mod bare;
 mod child;
@@ -68,27 +70,33 @@ pub use self::{
     input::INPUT_FILE,
     reap::{ReapError, reap},
     record::{
-        CHILD_PID_FILE, EXIT_FILE, ExitRecord, Failure, Outcome, ProcessRef, RecordError, SHIM_PID_FILE, boot_id, read_exit,
-        read_process, write_spec,
+        CHILD_PID_FILE, EXIT_FILE, ExitRecord, Failure, Outcome, ProcessRef, RecordError,
+        SHIM_PID_FILE, boot_id, read_exit, read_process, write_spec,
     },
     secrets::{SECRETS_FOLDER, ShimSecrets},
     spec::{
-        Account, BUILD_FOLDERS, Bind, ContainerSpec, ImageSpec, Isolation, ProcessSpec, SPEC_FILE, ServiceImage, ShimSpec,
-        SpecError, StopPolicy,
+        Account, BUILD_FOLDERS, Bind, ContainerSpec, ImageSpec, Isolation, ProcessSpec, SPEC_FILE,
+        ServiceImage, ShimSpec, SpecError, StopPolicy,
     },
 };
 use swell_system::error_chain::chain;
 
-/// What the shim writes to its standard output once `shim.pid` is recorded; whoever started it waits for this line.
+/// What the shim writes to its standard output once `shim.pid` is recorded; whoever started it
+/// waits for this line.
 pub const READY_LINE: &str = "ready\n";
-/// What a shim is started with. Huge pages would cost it megabytes of memory, and 2.6 ms to clear and to copy them.
+/// What a shim is started with. Huge pages would cost it megabytes of memory, and 2.6 ms to clear
+/// and to copy them.
 pub const ENVIRONMENT: [(&str, &str); 1] = [("MIMALLOC_ALLOW_THP", "0")];
 /// Bound of `shim.log` in bytes.
 const LOG_BYTES_MAX: usize = 64 * 1024;
 
-/// Runs the shim in `dir` to its end. Call it before any thread exists. The exit code is 0 when an exit record was written.
+/// Runs the shim in `dir` to its end. Call it before any thread exists. The exit code is 0 when an
+/// exit record was written.
 pub fn main(dir: &Path) -> ExitCode {
-    match ShimSecrets::from_input().map_err(ShimError::Secrets).and_then(|secrets| Ok((prepare(dir)?, secrets))) {
+    match ShimSecrets::from_input()
+        .map_err(ShimError::Secrets)
+        .and_then(|secrets| Ok((prepare(dir)?, secrets)))
+    {
         Ok(((dir, _lock), secrets)) => match run(&dir, &secrets) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
@@ -104,8 +112,9 @@ pub fn main(dir: &Path) -> ExitCode {
     }
 }
 
-/// `swell shim DIR COMMAND…`: becomes `command` beside the instance that runs in `dir`, with its environment and within its bounds.
-/// Call it before any thread exists, with pipes for output. Returns only when it failed.
+/// `swell shim DIR COMMAND…`: becomes `command` beside the instance that runs in `dir`, with its
+/// environment and within its bounds. Call it before any thread exists, with pipes for output.
+/// Returns only when it failed.
 pub fn join(dir: &Path, command: Vec<String>) -> ExitCode {
     let Err(why) = ShimSpec::read(dir).map_err(|error| chain(&error)).and_then(|spec| {
         let spec = ShimSpec { command, ..spec };
@@ -146,12 +155,23 @@ pub enum ShimError {
 fn prepare(dir: &Path) -> Result<(PathBuf, Flock<File>), ShimError> {
     let dir = dir.canonicalize().map_err(|source| ShimError::Folder(dir.to_owned(), source))?;
     let folder_error = |source| ShimError::Folder(dir.clone(), source);
-    let lock = OpenOptions::new().create(true).append(true).mode(0o600).open(dir.join("shim.lock")).map_err(folder_error)?;
-    let lock = Flock::lock(lock, FlockArg::LockExclusiveNonblock).map_err(|_| ShimError::Locked(dir.clone()))?;
+    let lock = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(dir.join("shim.lock"))
+        .map_err(folder_error)?;
+    let lock = Flock::lock(lock, FlockArg::LockExclusiveNonblock)
+        .map_err(|_| ShimError::Locked(dir.clone()))?;
     if dir.join(SHIM_PID_FILE).exists() || dir.join(EXIT_FILE).exists() {
         return Err(ShimError::Used(dir));
     }
-    let log = OpenOptions::new().create(true).append(true).mode(0o600).open(dir.join("shim.log")).map_err(folder_error)?;
+    let log = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(dir.join("shim.log"))
+        .map_err(folder_error)?;
     log_to(log);
     // EPERM: started by a shell as the leader of a group already.
     unistd::setsid()
@@ -192,15 +212,16 @@ fn run(dir: &Path, secrets: &ShimSecrets) -> Result<(), RecordError> {
 }
 
 fn detach_stdio() -> nix::Result<()> {
-    let null = nix::fcntl::open("/dev/null", nix::fcntl::OFlag::O_RDWR, nix::sys::stat::Mode::empty())?;
+    let null =
+        nix::fcntl::open("/dev/null", nix::fcntl::OFlag::O_RDWR, nix::sys::stat::Mode::empty())?;
     unistd::dup2_stdin(&null)?;
     unistd::dup2_stdout(&null)?;
     unistd::dup2_stderr(&null)?;
     Ok(())
 }
 
-/// Before a command is executed, undoes what it would inherit of the shim: blocked signals, SIGPIPE, which Rust programs ignore, and the
-/// effect of [`ENVIRONMENT`].
+/// Before a command is executed, undoes what it would inherit of the shim: blocked signals,
+/// SIGPIPE, which Rust programs ignore, and the effect of [`ENVIRONMENT`].
 fn reset_inherited() -> nix::Result<()> {
     prctl::set_thp_disable(false)?;
     // SAFETY: restores the default disposition, installs no handler.
@@ -212,8 +233,11 @@ fn reset_inherited() -> nix::Result<()> {
 fn log_to(file: File) {
     let writer = std::sync::Mutex::new(BoundedLog { file, left: LOG_BYTES_MAX });
     // libcgroups warns of each controller that this machine lacks.
-    let wanted = Targets::new().with_default(LevelFilter::WARN).with_target("libcgroups", LevelFilter::ERROR);
-    let layer = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false).with_filter(wanted);
+    let wanted = Targets::new()
+        .with_default(LevelFilter::WARN)
+        .with_target("libcgroups", LevelFilter::ERROR);
+    let layer =
+        tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false).with_filter(wanted);
     let subscriber = tracing_subscriber::registry().with(layer);
     // Set already: main was called twice in one process, as only a test would.
     tracing::subscriber::set_global_default(subscriber).ok();

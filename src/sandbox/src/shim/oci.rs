@@ -1,5 +1,6 @@
-//! The OCI runtime configuration of a build's container, and the few files of `/etc` in it. Pure data but for reading the
-//! machine's `/etc`. Source of the defaults: the OCI runtime specification 1.2 and the profile of the moby project.
+//! The OCI runtime configuration of a build's container, and the few files of `/etc` in it. Pure
+//! data but for reading the machine's `/etc`. Source of the defaults: the OCI runtime specification
+//! 1.2 and the profile of the moby project.
 
 use std::{
     fs, io,
@@ -22,19 +23,29 @@ pub(super) struct ResolvedBind {
     pub read_only: bool,
 }
 
-/// What `config.json` says. The filter of system calls is not in it: `filters` has it compiled already.
-pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, binds: &[ResolvedBind]) -> Value {
+/// What `config.json` says. The filter of system calls is not in it: `filters` has it compiled
+/// already.
+pub(super) fn config(
+    spec: &ShimSpec,
+    container: &ContainerSpec,
+    root: &Path,
+    binds: &[ResolvedBind],
+) -> Value {
     let env = child::environment(spec, &[("HOME", "/tmp")]);
-    // For an empty HOME libcontainer would look up the user, with libraries of the image's choice in the shim's program.
+    // For an empty HOME libcontainer would look up the user, with libraries of the image's choice
+    // in the shim's program.
     let env = env
         .iter()
-        .map(|(name, value)| (name, if name == "HOME" && value.is_empty() { "/tmp" } else { value.as_str() }))
+        .map(|(name, value)| {
+            (name, if name == "HOME" && value.is_empty() { "/tmp" } else { value.as_str() })
+        })
         .map(|(name, value)| format!("{name}={value}"))
         .collect::<Vec<_>>();
     let nofile = within_own_limit(Resource::RLIMIT_NOFILE, spec.limits.nofile.unwrap_or(65_536));
     let core = within_own_limit(Resource::RLIMIT_CORE, NO_CORE_DUMPS);
     let (user, ids, capabilities) = identity(container);
-    let namespaces = ["user", "mount", "pid", "ipc", "uts", "network", "cgroup"].map(|kind| json!({ "type": kind }));
+    let namespaces = ["user", "mount", "pid", "ipc", "uts", "network", "cgroup"]
+        .map(|kind| json!({ "type": kind }));
     json!({
         "ociVersion": "1.2.0",
         "hostname": "build",
@@ -69,33 +80,56 @@ pub(super) fn config(spec: &ShimSpec, container: &ContainerSpec, root: &Path, bi
     })
 }
 
-/// With these, root in an image can install packages and become another of its users. They hold only for the container's own ids.
-const ROOT_CAPABILITIES: &[&str] = &["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_KILL", "CAP_SETGID", "CAP_SETUID"];
+/// With these, root in an image can install packages and become another of its users. They hold
+/// only for the container's own ids.
+const ROOT_CAPABILITIES: &[&str] =
+    &["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_KILL", "CAP_SETGID", "CAP_SETUID"];
 
-/// The command's user, the map of ids, and its capabilities. The user is always `id_base` on the machine, and the last id is left to the relay.
+/// The command's user, the map of ids, and its capabilities. The user is always `id_base` on the
+/// machine, and the last id is left to the relay.
 fn identity(container: &ContainerSpec) -> (u32, Value, &'static [&'static str]) {
-    let (user, capabilities) =
-        if container.image.is_some() { (0, ROOT_CAPABILITIES) } else { (ContainerSpec::HOST_USER, &[][..]) };
+    let (user, capabilities) = if container.image.is_some() {
+        (0, ROOT_CAPABILITIES)
+    } else {
+        (ContainerSpec::HOST_USER, &[][..])
+    };
     // One range only: for more, libcontainer would need the program newuidmap.
-    (user, json!([{ "containerID": 0, "hostID": container.id_base - user, "size": ContainerSpec::ID_COUNT - 1 }]), capabilities)
+    (
+        user,
+        json!([{ "containerID": 0, "hostID": container.id_base - user, "size": ContainerSpec::ID_COUNT - 1 }]),
+        capabilities,
+    )
 }
 
 fn mounts(spec: &ShimSpec, binds: &[ResolvedBind], user: u32) -> Vec<Value> {
     let mut mounts = Vec::new();
     let mut add = |kind: &str, destination: &str, options: &[&str]| {
-        mounts.push(json!({ "destination": destination, "type": kind, "source": kind, "options": options }));
+        mounts.push(
+            json!({ "destination": destination, "type": kind, "source": kind, "options": options }),
+        );
     };
     // Pages of a tmpfs count as the container's memory; the size only makes the error a clear one.
-    let tmp_size = format!("size={}", spec.limits.memory_bytes.map_or("50%".to_owned(), |bytes| bytes.to_string()));
+    let tmp_size = format!(
+        "size={}",
+        spec.limits.memory_bytes.map_or("50%".to_owned(), |bytes| bytes.to_string())
+    );
     add("proc", "/proc", &["nosuid", "noexec", "nodev"]);
     add("tmpfs", "/dev", &["nosuid", "strictatime", "mode=755", "size=65536k"]);
-    add("devpts", "/dev/pts", &["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"]);
+    add(
+        "devpts",
+        "/dev/pts",
+        &["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"],
+    );
     add("tmpfs", "/dev/shm", &["nosuid", "noexec", "nodev", "mode=1777", "size=65536k"]);
     add("mqueue", "/dev/mqueue", &["nosuid", "noexec", "nodev"]);
     add("tmpfs", "/tmp", &["nosuid", "nodev", "mode=1777", &tmp_size]);
     // Programs may count on it (FHS 3.0, 5.15), and it is all that there is of /var.
     add("tmpfs", "/var/tmp", &["nosuid", "nodev", "mode=1777", &tmp_size]);
-    add("tmpfs", "/run", &["nosuid", "nodev", "noexec", "mode=755", "size=16m", &format!("uid={user}")]);
+    add(
+        "tmpfs",
+        "/run",
+        &["nosuid", "nodev", "noexec", "mode=755", "size=16m", &format!("uid={user}")],
+    );
     for bind in binds {
         let mut options = vec!["rbind", "nosuid", "nodev"];
         if bind.read_only {
@@ -113,10 +147,12 @@ fn within_own_limit(resource: Resource, wanted: u64) -> u64 {
     getrlimit(resource).map_or(wanted, |(_, hard)| hard.min(wanted))
 }
 
-/// The only size of core dumps at which the kernel does not start a piped handler, which would run as the machine's root.
+/// The only size of core dumps at which the kernel does not start a piped handler, which would run
+/// as the machine's root.
 pub(super) const NO_CORE_DUMPS: u64 = 1;
 
-/// Files of the machine's `/etc` that programs need and that tell nothing of the machine's users or network.
+/// Files of the machine's `/etc` that programs need and that tell nothing of the machine's users or
+/// network.
 const ETC_FILES: &[&str] = &[
     "debian_version",
     "host.conf",
@@ -133,26 +169,42 @@ const ETC_FILES: &[&str] = &[
     "services",
 ];
 /// Folders, likewise; compilers and interpreters keep configuration there.
-const ETC_DIRS: &[&str] =
-    &["ca-certificates", "crypto-policies", "fonts", "ld.so.conf.d", "maven", "perl", "pki", "sgml", "ssl", "texmf", "xml"];
+const ETC_DIRS: &[&str] = &[
+    "ca-certificates",
+    "crypto-policies",
+    "fonts",
+    "ld.so.conf.d",
+    "maven",
+    "perl",
+    "pki",
+    "sgml",
+    "ssl",
+    "texmf",
+    "xml",
+];
 /// Folders by how their names begin: `java-17-openjdk`, `python3.13`.
 const ETC_DIR_PREFIXES: [&str; 2] = ["java", "python"];
 
-/// The folders of the machine's `/etc` that are bound read-only. Private keys in them stay unreadable: their owner is no
-/// user of the container.
+/// The folders of the machine's `/etc` that are bound read-only. Private keys in them stay
+/// unreadable: their owner is no user of the container.
 pub(super) fn etc_dirs() -> Vec<PathBuf> {
     let entries = fs::read_dir("/etc").into_iter().flatten().flatten();
     let wanted = entries.filter(|entry| {
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        ETC_DIRS.contains(&name.as_ref()) || ETC_DIR_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        ETC_DIRS.contains(&name.as_ref())
+            || ETC_DIR_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
     });
-    let mut dirs = wanted.map(|entry| entry.path()).filter(|path| path.is_dir() && !path.is_symlink()).collect::<Vec<_>>();
+    let mut dirs = wanted
+        .map(|entry| entry.path())
+        .filter(|path| path.is_dir() && !path.is_symlink())
+        .collect::<Vec<_>>();
     dirs.sort();
     dirs
 }
 
-/// Fills the container's `/etc`: copies of harmless files, and made-up ones where the real would tell who is on the machine.
+/// Fills the container's `/etc`: copies of harmless files, and made-up ones where the real would
+/// tell who is on the machine.
 pub(super) fn write_etc(etc: &Path) -> io::Result<()> {
     for name in ETC_FILES {
         let host = Path::new("/etc").join(name);
@@ -166,7 +218,10 @@ pub(super) fn write_etc(etc: &Path) -> io::Result<()> {
             "root:x:0:0:root:/tmp:/bin/sh\nbuild:x:1000:1000:build:/tmp:/bin/sh\nnobody:x:65534:65534:nobody:/nonexistent:/usr/sbin/nologin\n",
         ),
         ("group", "root:x:0:\ntty:x:5:\nbuild:x:1000:\nnogroup:x:65534:\n"),
-        ("nsswitch.conf", "passwd: files\ngroup: files\nshadow: files\nhosts: files dns\nservices: files\nprotocols: files\n"),
+        (
+            "nsswitch.conf",
+            "passwd: files\ngroup: files\nshadow: files\nhosts: files dns\nservices: files\nprotocols: files\n",
+        ),
         ("timezone", "Etc/UTC\n"),
     ];
     for (name, text) in made_up {

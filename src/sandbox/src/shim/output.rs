@@ -1,4 +1,5 @@
-//! The way from a command's pipes to its spool, on which secrets are masked: none reaches the disk. Must not know how the command runs.
+//! The way from a command's pipes to its spool, on which secrets are masked: none reaches the disk.
+//! Must not know how the command runs.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +7,8 @@ use super::record::now;
 use crate::spool::{SpoolWriter, Stream};
 use swell_model::scrub::Scrubber;
 
-/// How long the end of a line waits for the rest of a wrapped secret. Readers wait longer before they show a line without its end.
+/// How long the end of a line waits for the rest of a wrapped secret. Readers wait longer before
+/// they show a line without its end.
 const NEXT_LINE_WITHIN: Duration = Duration::from_millis(200);
 
 /// The spool of a command, with a scrubber for each of its two streams.
@@ -55,7 +57,12 @@ impl Output {
         self.flush(Stream::Stderr);
         if self.spool.is_full() {
             let (all, dropped) = (self.spool.output_bytes, self.spool.truncated_bytes);
-            self.spool.note(now(), &format!("the command printed {all} bytes, of which the last {dropped} were not kept\n"));
+            self.spool.note(
+                now(),
+                &format!(
+                    "the command printed {all} bytes, of which the last {dropped} were not kept\n"
+                ),
+            );
         }
     }
 

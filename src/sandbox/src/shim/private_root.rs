@@ -1,5 +1,6 @@
-//! The files that an instance sees: an empty root or an image, into which the system and what its spec names are mounted. Whatever nobody thought
-//! of is therefore absent. Must not know what the folders are for.
+//! The files that an instance sees: an empty root or an image, into which the system and what its
+//! spec names are mounted. Whatever nobody thought of is therefore absent. Must not know what the
+//! folders are for.
 
 use std::{
     fs::{self, File},
@@ -62,7 +63,8 @@ enum Content {
     Hidden,
 }
 
-/// Replaces the root of this process, which has a mount namespace of its own. `scratch` is any folder; it is not changed.
+/// Replaces the root of this process, which has a mount namespace of its own. `scratch` is any
+/// folder; it is not changed.
 pub(super) fn enter(
     scratch: &Path,
     spec: &ShimSpec,
@@ -79,25 +81,32 @@ pub(super) fn enter(
     // While nothing of the machine is mounted.
     if secrets.gives_any() {
         let folder = Path::new(SECRETS_FOLDER);
-        // The tool that made an image may have left its own mount point there. If it stays, the next step says so.
+        // The tool that made an image may have left its own mount point there. If it stays, the
+        // next step says so.
         fs::remove_dir_all(folder).ok();
         secrets.write(folder, own.uid).map_err(failed("fill", folder))?;
     }
     let place_all = |contents: Vec<(&Path, Content)>| {
-        contents.into_iter().try_for_each(|(path, content)| place(path, &content).map_err(failed("mount", path)))
+        contents
+            .into_iter()
+            .try_for_each(|(path, content)| place(path, &content).map_err(failed("mount", path)))
     };
     let (in_proc, others) = contents.into_iter().partition(|(path, _)| path.starts_with("/proc"));
     place_all(others)?;
     if process.image.is_some() {
         fs::create_dir_all(&spec.cwd).map_err(failed("create", &spec.cwd))?;
     } else if let Account::Dynamic { name, id } = &process.account {
-        let lines = [("passwd", format!("{name}:x:{id}:{id}::/tmp:/usr/sbin/nologin")), ("group", format!("{name}:x:{id}:"))];
+        let lines = [
+            ("passwd", format!("{name}:x:{id}:{id}::/tmp:/usr/sbin/nologin")),
+            ("group", format!("{name}:x:{id}:")),
+        ];
         for (file, line) in lines {
             let (path, copy) = (Path::new("/etc").join(file), Path::new("/run").join(file));
             add_line(&path, &copy, &line).map_err(failed("name the user in", &path))?;
         }
     }
-    // Last, because a link of an image into /proc/1/root would lead root back to the machine's files.
+    // Last, because a link of an image into /proc/1/root would lead root back to the machine's
+    // files.
     let proc = Path::new("/proc");
     mount_new("proc", proc, "hidepid=invisible").map_err(failed("mount", proc))?;
     place_all(in_proc)?;
@@ -105,19 +114,31 @@ pub(super) fn enter(
         return Ok(());
     }
     let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-    mount(NONE, root, NONE, flags, NONE).map_err(io::Error::from).map_err(failed("make read-only", root))
+    mount(NONE, root, NONE, flags, NONE)
+        .map_err(io::Error::from)
+        .map_err(failed("make read-only", root))
 }
 
 /// Everything that the new root holds, parents first: the longer path decides.
 fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
     let mut contents = Vec::from(TEMPORARY.map(|path| (Path::new(path), Content::Temporary)));
-    let system = SYSTEM.iter().filter(|_| process.image.is_none()).chain(KERNEL).map(Path::new).filter(|path| path.exists());
-    for path in system.chain(process.read_only.iter().chain(&process.release).map(|path| path.as_path())) {
+    let system = SYSTEM
+        .iter()
+        .filter(|_| process.image.is_none())
+        .chain(KERNEL)
+        .map(Path::new)
+        .filter(|path| path.exists());
+    for path in
+        system.chain(process.read_only.iter().chain(&process.release).map(|path| path.as_path()))
+    {
         contents.push((path, Content::Tree(read_only(path).map_err(failed("open", path))?)));
     }
     if let Some(release) = &process.release {
         for alias in BUILD_FOLDERS {
-            contents.push((Path::new(alias), Content::Alias(read_only(release).map_err(failed("open", release))?)));
+            contents.push((
+                Path::new(alias),
+                Content::Alias(read_only(release).map_err(failed("open", release))?),
+            ));
         }
     }
     contents.extend(process.hidden.iter().map(|path| (path.as_path(), Content::Hidden)));
@@ -134,7 +155,9 @@ fn contents(process: &ProcessSpec) -> Result<Vec<(&Path, Content)>, FileError> {
 fn switch_root(scratch: &Path, process: &ProcessSpec, own: Identity<'_>) -> io::Result<()> {
     mount_new("tmpfs", scratch, "mode=755")?;
     let furnish = |root: &Path| {
-        ["dev", "proc", "run", "sys", "tmp", "var"].into_iter().try_for_each(|name| fs::create_dir(root.join(name)))?;
+        ["dev", "proc", "run", "sys", "tmp", "var"]
+            .into_iter()
+            .try_for_each(|name| fs::create_dir(root.join(name)))?;
         LINKS.into_iter().try_for_each(|(link, target)| symlink(target, root.join(link)))
     };
     match &process.image {
@@ -164,7 +187,8 @@ fn place(path: &Path, content: &Content) -> io::Result<()> {
     }
 }
 
-/// Shows the file at `path` with one more line. Many programs refuse to run as a user without a name.
+/// Shows the file at `path` with one more line. Many programs refuse to run as a user without a
+/// name.
 fn add_line(path: &Path, copy: &Path, line: &str) -> io::Result<()> {
     fs::write(copy, [line.as_bytes(), b"\n", &fs::read(path)?].concat())?;
     attach(&read_only(copy)?, path)
@@ -181,17 +205,36 @@ fn read_only(path: &Path) -> io::Result<File> {
 
 /// Copies the mounts at and below `path`, and sets `attributes` on all of them.
 pub(super) fn copy_mounts(path: &Path, resolve: ResolveFlag, attributes: u64) -> io::Result<File> {
-    let source = openat2(AT_FDCWD, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve))?;
+    let source = openat2(
+        AT_FDCWD,
+        path,
+        OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve),
+    )?;
     let whole = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE) as u32;
     let flags = whole | libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
     // SAFETY: an open descriptor and a constant string, as open_tree(2) documents.
-    let tree = Errno::result(unsafe { libc::syscall(libc::SYS_open_tree, source.as_raw_fd(), c"".as_ptr(), flags) })?;
+    let tree = Errno::result(unsafe {
+        libc::syscall(libc::SYS_open_tree, source.as_raw_fd(), c"".as_ptr(), flags)
+    })?;
     // SAFETY: the kernel just gave us this descriptor, and nobody else has it.
     let tree = unsafe { OwnedFd::from_raw_fd(tree as i32) };
-    let change = libc::mount_attr { attr_set: attributes | libc::MOUNT_ATTR_NOSUID, attr_clr: 0, propagation: 0, userns_fd: 0 };
-    // SAFETY: the structure outlives the call and comes with its size, as mount_setattr(2) documents.
+    let change = libc::mount_attr {
+        attr_set: attributes | libc::MOUNT_ATTR_NOSUID,
+        attr_clr: 0,
+        propagation: 0,
+        userns_fd: 0,
+    };
+    // SAFETY: the structure outlives the call and comes with its size, as mount_setattr(2)
+    // documents.
     Errno::result(unsafe {
-        libc::syscall(libc::SYS_mount_setattr, tree.as_raw_fd(), c"".as_ptr(), whole, &raw const change, size_of_val(&change))
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            tree.as_raw_fd(),
+            c"".as_ptr(),
+            whole,
+            &raw const change,
+            size_of_val(&change),
+        )
     })?;
     Ok(tree.into())
 }
@@ -207,7 +250,14 @@ pub(super) fn attach(tree: &File, path: &Path) -> io::Result<()> {
     let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_SYMLINKS;
     // SAFETY: an open descriptor and strings that outlive the call, as move_mount(2) documents.
     let moved = path.with_nix_path(|path| unsafe {
-        libc::syscall(libc::SYS_move_mount, tree.as_raw_fd(), c"".as_ptr(), libc::AT_FDCWD, path.as_ptr(), flags)
+        libc::syscall(
+            libc::SYS_move_mount,
+            tree.as_raw_fd(),
+            c"".as_ptr(),
+            libc::AT_FDCWD,
+            path.as_ptr(),
+            flags,
+        )
     })?;
     Ok(Errno::result(moved).map(drop)?)
 }

@@ -1,5 +1,5 @@
-//! An instance of a service: a process in the machine's network, with its own control group, user and view of the files. Must not know
-//! who decided what it may do.
+//! An instance of a service: a process in the machine's network, with its own control group, user
+//! and view of the files. Must not know who decided what it may do.
 
 use std::{
     convert::Infallible,
@@ -24,7 +24,8 @@ use super::{
 };
 use crate::cgroup::Cgroup;
 
-/// Exists once the command's namespaces are whole. Before that they show the machine's files, and nobody may join them.
+/// Exists once the command's namespaces are whole. Before that they show the machine's files, and
+/// nobody may join them.
 const CONFINED_FILE: &str = "confined";
 /// How long a probe waits for that, and how often it looks.
 const CONFINED_WITHIN: Duration = Duration::from_secs(10);
@@ -40,13 +41,18 @@ pub(super) fn start(
     let credentials = Credentials::of(process).map_err(|why| Failure {
         what: "look up its user and groups".to_owned(),
         why,
-        way_out: "create what is missing on this target, or correct `user` and the agent's `[policy]`".to_owned(),
+        way_out:
+            "create what is missing on this target, or correct `user` and the agent's `[policy]`"
+                .to_owned(),
     })?;
-    let env = with_variables(child::environment(spec, &credentials.variables()), secrets.env.clone());
+    let env =
+        with_variables(child::environment(spec, &credentials.variables()), secrets.env.clone());
     let child = child::start(dir, spec, &env, || {
         cgroup.join().map_err(|error| error.to_string())?;
-        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC).map_err(|errno| format!("making namespaces: {errno}"))?;
-        private_root::enter(dir, spec, process, secrets, credentials.identity()).map_err(|error| error.to_string())?;
+        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC)
+            .map_err(|errno| format!("making namespaces: {errno}"))?;
+        private_root::enter(dir, spec, process, secrets, credentials.identity())
+            .map_err(|error| error.to_string())?;
         confine(spec, process, &credentials, Binding::Ports(&process.ports))
     })?;
     File::create(dir.join(CONFINED_FILE)).map_err(|error| Failure {
@@ -57,8 +63,13 @@ pub(super) fn start(
     Ok(child)
 }
 
-/// Turns this process into `spec.command`, in the control group and the namespaces of the instance that runs in `dir`.
-pub(super) fn join(dir: &Path, spec: &ShimSpec, process: &ProcessSpec) -> Result<Infallible, String> {
+/// Turns this process into `spec.command`, in the control group and the namespaces of the instance
+/// that runs in `dir`.
+pub(super) fn join(
+    dir: &Path,
+    spec: &ShimSpec,
+    process: &ProcessSpec,
+) -> Result<Infallible, String> {
     const GONE: &str = "the instance does not run";
     let credentials = Credentials::of(process)?;
     let began = Instant::now();
@@ -68,10 +79,17 @@ pub(super) fn join(dir: &Path, spec: &ShimSpec, process: &ProcessSpec) -> Result
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    let instance = read_process(dir, CHILD_PID_FILE).map_err(|error| error.to_string())?.ok_or(GONE)?;
-    let open = |kind| File::open(format!("/proc/{}/ns/{kind}", instance.pid)).map_err(|error| format!("{GONE}: {error}"));
-    let namespaces = [(open("ipc")?, CloneFlags::CLONE_NEWIPC), (open("mnt")?, CloneFlags::CLONE_NEWNS)];
-    Cgroup::new(&spec.cgroup).and_then(|cgroup| cgroup.join()).map_err(|error| error.to_string())?;
+    let instance =
+        read_process(dir, CHILD_PID_FILE).map_err(|error| error.to_string())?.ok_or(GONE)?;
+    let open = |kind| {
+        File::open(format!("/proc/{}/ns/{kind}", instance.pid))
+            .map_err(|error| format!("{GONE}: {error}"))
+    };
+    let namespaces =
+        [(open("ipc")?, CloneFlags::CLONE_NEWIPC), (open("mnt")?, CloneFlags::CLONE_NEWNS)];
+    Cgroup::new(&spec.cgroup)
+        .and_then(|cgroup| cgroup.join())
+        .map_err(|error| error.to_string())?;
     // Asked last: then the namespaces are the instance's, and its end will kill this process too.
     if !instance.is_alive() {
         return Err(GONE.to_owned());
@@ -79,16 +97,26 @@ pub(super) fn join(dir: &Path, spec: &ShimSpec, process: &ProcessSpec) -> Result
     for (namespace, kind) in namespaces {
         setns(namespace, kind).map_err(|errno| format!("joining the instance: {errno}"))?;
     }
-    let env = with_variables(child::environment(spec, &credentials.variables()), variables_in(Path::new(SECRETS_FOLDER)));
+    let env = with_variables(
+        child::environment(spec, &credentials.variables()),
+        variables_in(Path::new(SECRETS_FOLDER)),
+    );
     confine(spec, process, &credentials, Binding::Nothing)?;
     child::execute(spec, &env)
 }
 
-/// Gives up everything that was not granted. The user comes last: from then on its other processes can reach this one.
-fn confine(spec: &ShimSpec, process: &ProcessSpec, credentials: &Credentials, binding: Binding<'_>) -> Result<(), String> {
-    // A descriptor that the agent inherited may lead out of the instance's root.
-    // SAFETY: plain numbers, as close_range(2) documents; nothing is closed before the command is executed.
-    let marked = unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
+/// Gives up everything that was not granted. The user comes last: from then on its other processes
+/// can reach this one.
+fn confine(
+    spec: &ShimSpec,
+    process: &ProcessSpec,
+    credentials: &Credentials,
+    binding: Binding<'_>,
+) -> Result<(), String> {
+    // A descriptor that the agent inherited may lead out of the instance's root. SAFETY: plain
+    // numbers, as close_range(2) documents; nothing is closed before the command is executed.
+    let marked =
+        unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
     Errno::result(marked).map_err(|errno| format!("closing descriptors: {errno}"))?;
     child::limit_open_files(spec.limits.nofile)?;
     filters::install(&process.syscalls, binding)?;

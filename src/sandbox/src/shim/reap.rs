@@ -1,4 +1,5 @@
-//! Removing what a shim made, from what is on disk alone: at the shim's own end, and after it was killed. Idempotent.
+//! Removing what a shim made, from what is on disk alone: at the shim's own end, and after it was
+//! killed. Idempotent.
 
 use std::{
     io,
@@ -44,9 +45,10 @@ pub enum ReapError {
 }
 
 /// Ends the shim in `dir` if it still lives, and everything it started; removes its control groups.
-/// Mounts need no removing: they exist only in namespaces of the shim and its container. What remains are the files that
-/// say what happened (`spec.json`, `exit.json`, spool, log): remove the folder when they are no longer wanted.
-/// Blocks for up to ten seconds or so when processes hang: call it from a thread that may.
+/// Mounts need no removing: they exist only in namespaces of the shim and its container. What
+/// remains are the files that say what happened (`spec.json`, `exit.json`, spool, log): remove the
+/// folder when they are no longer wanted. Blocks for up to ten seconds or so when processes hang:
+/// call it from a thread that may.
 pub fn reap(dir: &Path) -> Result<(), ReapError> {
     // A folder that is gone, or in which nothing was asked, has nothing to reap.
     let Ok(dir) = dir.canonicalize() else { return Ok(()) };

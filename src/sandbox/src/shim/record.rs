@@ -1,4 +1,5 @@
-//! What a shim leaves on disk: who it is and how it ended. Atomic, durable, and safe against reused process ids.
+//! What a shim leaves on disk: who it is and how it ended. Atomic, durable, and safe against reused
+//! process ids.
 
 use std::{
     fs::{self, OpenOptions},
@@ -40,8 +41,8 @@ pub enum RecordError {
     Damaged { path: PathBuf, source: serde_json::Error },
 }
 
-/// A process, told apart from a later one with the same id by when it started (clock ticks since boot, field 22 of
-/// `/proc/PID/stat`, proc(5)) and by the boot.
+/// A process, told apart from a later one with the same id by when it started (clock ticks since
+/// boot, field 22 of `/proc/PID/stat`, proc(5)) and by the boot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProcessRef {
@@ -66,7 +67,8 @@ impl ProcessRef {
         Self::of(Pid::from_raw(self.pid)).as_ref() == Some(self)
     }
 
-    /// A descendant that a signal such as SIGSTOP has stopped. Only the first hundred are looked at, and only children of main threads.
+    /// A descendant that a signal such as SIGSTOP has stopped. Only the first hundred are looked
+    /// at, and only children of main threads.
     pub fn stopped_descendant(&self) -> Option<i32> {
         let mut found = vec![self.pid];
         for index in 0..100 {
@@ -74,7 +76,8 @@ impl ProcessRef {
             if index > 0 && stat(pid).is_some_and(|(state, _)| state == 'T') {
                 return Some(pid);
             }
-            let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
+            let children =
+                fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
             found.extend(children.split_whitespace().filter_map(|child| child.parse::<i32>().ok()));
         }
         None
@@ -86,7 +89,8 @@ pub fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
-/// State and start time. The name, in parentheses, may contain anything: fields are counted from the last `)`.
+/// State and start time. The name, in parentheses, may contain anything: fields are counted from
+/// the last `)`.
 fn stat(pid: i32) -> Option<(char, u64)> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = text.rsplit_once(')')?.1.split_whitespace();
@@ -179,7 +183,8 @@ impl ExitRecord {
     }
 }
 
-/// Takes the room on the disk that an exit record needs, so that a command which fills the disk is still told from one that vanished.
+/// Takes the room on the disk that an exit record needs, so that a command which fills the disk is
+/// still told from one that vanished.
 pub(super) fn reserve(dir: &Path) -> Result<(), RecordError> {
     let path = beside(&dir.join(EXIT_FILE));
     let failed = |source| RecordError::Io { action: "write", path: path.clone(), source };
@@ -200,8 +205,11 @@ pub fn read_exit(dir: &Path) -> Result<Option<ExitRecord>, RecordError> {
 /// Reads `shim.pid` or `child.pid` in `dir`; `None` where there is none yet.
 pub fn read_process(dir: &Path, file: &str) -> Result<Option<ProcessRef>, RecordError> {
     match read_json(&dir.join(file)) {
-        // Not synced when written: a power cut may have emptied it, and it surely ended the process.
-        Err(RecordError::Damaged { .. }) => Ok(Some(ProcessRef { pid: 0, start_ticks: 0, boot_id: String::new() })),
+        // Not synced when written: a power cut may have emptied it, and it surely ended the
+        // process.
+        Err(RecordError::Damaged { .. }) => {
+            Ok(Some(ProcessRef { pid: 0, start_ticks: 0, boot_id: String::new() }))
+        }
         result => result,
     }
 }
@@ -215,21 +223,27 @@ pub(super) fn write_process(path: &Path, pid: Pid) -> Result<(), RecordError> {
     // Of an own child that has ended already a zombie is left: its start time still names it.
     let start_ticks = stat(pid.as_raw()).map_or(0, |(_, ticks)| ticks);
     // Of no meaning after a power cut: not worth two fsyncs on the way to a build's first command.
-    write_json(path, &ProcessRef { pid: pid.as_raw(), start_ticks, boot_id: boot_id() }, Survives::Crashes)
+    write_json(
+        path,
+        &ProcessRef { pid: pid.as_raw(), start_ticks, boot_id: boot_id() },
+        Survives::Crashes,
+    )
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, RecordError> {
     match fs::read(path) {
-        Ok(bytes) => {
-            serde_json::from_slice(&bytes).map(Some).map_err(|source| RecordError::Damaged { path: path.to_owned(), source })
-        }
+        Ok(bytes) => serde_json::from_slice(&bytes)
+            .map(Some)
+            .map_err(|source| RecordError::Damaged { path: path.to_owned(), source }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(RecordError::Io { action: "read", path: path.to_owned(), source }),
     }
 }
 
 fn write_json<T: Serialize>(path: &Path, value: &T, survives: Survives) -> Result<(), RecordError> {
-    let written = serde_json::to_vec_pretty(value).map_err(io::Error::from).and_then(|bytes| replace(path, &bytes, survives));
+    let written = serde_json::to_vec_pretty(value)
+        .map_err(io::Error::from)
+        .and_then(|bytes| replace(path, &bytes, survives));
     written.map_err(|source| RecordError::Io { action: "write", path: path.to_owned(), source })
 }
 
@@ -254,7 +268,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(read_exit(dir.path()).unwrap(), None);
         let failure = Failure { what: "a".into(), why: "b".into(), way_out: "c".into() };
-        let record = ExitRecord { cpu_time: Some(Millis(1234)), ..ExitRecord::not_started(failure) };
+        let record =
+            ExitRecord { cpu_time: Some(Millis(1234)), ..ExitRecord::not_started(failure) };
         record.write(dir.path()).unwrap();
         assert_eq!(read_exit(dir.path()).unwrap(), Some(record));
         fs::write(dir.path().join(EXIT_FILE), "{").unwrap();

@@ -1,5 +1,5 @@
-//! The secrets of a command. They reach the shim as its standard input and the command as files in memory or as variables, and are never
-//! in the shim's folder. Must not know where they come from.
+//! The secrets of a command. They reach the shim as its standard input and the command as files in
+//! memory or as variables, and are never in the shim's folder. Must not know where they come from.
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +7,9 @@ use std::{
     io::{self, Read as _, Write as _},
     os::{
         fd::AsFd as _,
-        unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown},
+        unix::fs::{
+            FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
+        },
     },
     path::Path,
 };
@@ -25,7 +27,8 @@ use swell_model::scrub::Scrubber;
 /// The folder in which an isolated command finds its secrets.
 pub const SECRETS_FOLDER: &str = "/run/secrets";
 
-/// Holds the secret variables beside the files, for probes that join the command. No secret's name begins with a dot.
+/// Holds the secret variables beside the files, for probes that join the command. No secret's name
+/// begins with a dot.
 const VARIABLES_FILE: &str = ".variables";
 
 /// All values that are masked in a command's output, by how the command gets them.
@@ -40,7 +43,8 @@ pub struct ShimSecrets {
 }
 
 impl ShimSecrets {
-    /// A file in memory, to be a shim's standard input. Unlike a pipe it is whole, whenever its writer dies.
+    /// A file in memory, to be a shim's standard input. Unlike a pipe it is whole, whenever its
+    /// writer dies.
     pub(crate) fn to_input(&self) -> io::Result<File> {
         let file = File::from(memfd_create(c"secrets", MFdFlags::MFD_CLOEXEC)?);
         file.write_all_at(&serde_json::to_vec(self)?, 0)?;
@@ -49,7 +53,8 @@ impl ShimSecrets {
 
     /// Reads this process's standard input, unless that is no file, as when a person starts a shim.
     pub(super) fn from_input() -> io::Result<Self> {
-        let (mut input, mut bytes) = (File::from(io::stdin().as_fd().try_clone_to_owned()?), Vec::new());
+        let (mut input, mut bytes) =
+            (File::from(io::stdin().as_fd().try_clone_to_owned()?), Vec::new());
         if !input.metadata()?.is_file() {
             return Ok(Self::default());
         }
@@ -59,7 +64,12 @@ impl ShimSecrets {
     }
 
     pub(super) fn scrubber(&self) -> Scrubber {
-        Scrubber::new(self.env.values().map(String::as_bytes).chain(self.files.values().chain(&self.masked).map(Vec::as_slice)))
+        Scrubber::new(
+            self.env
+                .values()
+                .map(String::as_bytes)
+                .chain(self.files.values().chain(&self.masked).map(Vec::as_slice)),
+        )
     }
 
     pub(super) fn gives_any(&self) -> bool {
@@ -70,7 +80,9 @@ impl ShimSecrets {
     pub(super) fn write(&self, folder: &Path, owner: u32) -> io::Result<()> {
         fs::create_dir(folder)?;
         fs::set_permissions(folder, Permissions::from_mode(0o755))?;
-        let create = |name: &str| OpenOptions::new().write(true).create_new(true).mode(0o400).open(folder.join(name));
+        let create = |name: &str| {
+            OpenOptions::new().write(true).create_new(true).mode(0o400).open(folder.join(name))
+        };
         for (name, value) in &self.files {
             if name.starts_with('.') || name.contains('/') {
                 return Err(io::Error::other(format!("`{name}` is not the name of a secret")));
@@ -86,18 +98,25 @@ impl ShimSecrets {
     }
 }
 
-/// The variables that were written to `folder`, if any. Root reads them in the command's view of the files, which the command or its image
-/// may have changed. So no link is followed, and only a regular file of the reader's own counts.
+/// The variables that were written to `folder`, if any. Root reads them in the command's view of
+/// the files, which the command or its image may have changed. So no link is followed, and only a
+/// regular file of the reader's own counts.
 pub(super) fn variables_in(folder: &Path) -> BTreeMap<String, String> {
-    let how =
-        OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
+    let how = OpenHow::new()
+        .flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
     let file = openat2(AT_FDCWD, &folder.join(VARIABLES_FILE), how).ok().map(File::from);
-    let own = file.filter(|file| file.metadata().is_ok_and(|found| found.is_file() && found.uid() == geteuid().as_raw()));
+    let own = file.filter(|file| {
+        file.metadata().is_ok_and(|found| found.is_file() && found.uid() == geteuid().as_raw())
+    });
     own.and_then(|file| serde_json::from_reader(io::BufReader::new(file)).ok()).unwrap_or_default()
 }
 
 /// An environment with secret variables, which replace others of their names.
-pub(super) fn with_variables(mut env: Vec<(String, String)>, secret: BTreeMap<String, String>) -> Vec<(String, String)> {
+pub(super) fn with_variables(
+    mut env: Vec<(String, String)>,
+    secret: BTreeMap<String, String>,
+) -> Vec<(String, String)> {
     env.retain(|(name, _)| !secret.contains_key(name));
     env.extend(secret);
     env
@@ -118,8 +137,12 @@ mod tests {
     #[test]
     fn variables_are_not_read_through_a_link() {
         let dir = tempfile::tempdir().unwrap();
-        let [own, hostile] = ["own", "hostile"].map(|name| dir.path().canonicalize().unwrap().join(name));
-        let secrets = ShimSecrets { env: [("KEY".to_owned(), "value".to_owned())].into(), ..ShimSecrets::default() };
+        let [own, hostile] =
+            ["own", "hostile"].map(|name| dir.path().canonicalize().unwrap().join(name));
+        let secrets = ShimSecrets {
+            env: [("KEY".to_owned(), "value".to_owned())].into(),
+            ..ShimSecrets::default()
+        };
         secrets.write(&own, geteuid().as_raw()).unwrap();
         fs::create_dir(&hostile).unwrap();
         std::os::unix::fs::symlink(own.join(VARIABLES_FILE), hostile.join(VARIABLES_FILE)).unwrap();

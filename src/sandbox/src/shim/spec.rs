@@ -15,16 +15,19 @@ use swell_model::{task::Input, units::Millis};
 /// The spec's name in a shim's folder.
 pub const SPEC_FILE: &str = "spec.json";
 
-/// The workspace and `$OUT` of a build: the same on every runner, since paths find their way into artifacts.
+/// The workspace and `$OUT` of a build: the same on every runner, since paths find their way into
+/// artifacts.
 pub const BUILD_FOLDERS: [&str; 2] = ["/workspace", "/out"];
 
 /// One command to run, in what surroundings, within which bounds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ShimSpec {
-    /// Program and arguments. The program is looked up in the `PATH` of `env` unless it contains a slash.
+    /// Program and arguments. The program is looked up in the `PATH` of `env` unless it contains a
+    /// slash.
     pub command: Vec<String>,
-    /// The whole environment: nothing is inherited. `PATH` and `HOME` get defaults where they are missing.
+    /// The whole environment: nothing is inherited. `PATH` and `HOME` get defaults where they are
+    /// missing.
     pub env: BTreeMap<String, String>,
     /// Working directory, absolute; inside the container for containers.
     pub cwd: PathBuf,
@@ -41,11 +44,13 @@ pub struct ShimSpec {
     pub stop: StopPolicy,
     /// How much output is kept.
     pub output: OutputPolicy,
-    /// Its standard input, which is fed from [`super::INPUT_FILE`]. None: it reads nothing. Containers have none.
+    /// Its standard input, which is fed from [`super::INPUT_FILE`]. None: it reads nothing.
+    /// Containers have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input: Option<Input>,
-    /// Control group, absolute, the same in every hierarchy: `/groundswell/builds/b12-1-build`. Not used by `Bare`. Nobody
-    /// else may use it: at the end everything in it is killed and it is removed.
+    /// Control group, absolute, the same in every hierarchy: `/groundswell/builds/b12-1-build`. Not
+    /// used by `Bare`. Nobody else may use it: at the end everything in it is killed and it is
+    /// removed.
     pub cgroup: String,
 }
 
@@ -53,11 +58,14 @@ pub struct ShimSpec {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Isolation {
-    /// An OCI container: own user, mount, pid, IPC, UTS, cgroup and network namespaces, seccomp. For builds.
+    /// An OCI container: own user, mount, pid, IPC, UTS, cgroup and network namespaces, seccomp.
+    /// For builds.
     Container(ContainerSpec),
-    /// A process with its own control group, user and view of the files, and with seccomp. For instances of services.
+    /// A process with its own control group, user and view of the files, and with seccomp. For
+    /// instances of services.
     Process(ProcessSpec),
-    /// A plain process in its own session and nothing else, for `swell dev` where a machine forbids the rest.
+    /// A plain process in its own session and nothing else, for `swell dev` where a machine forbids
+    /// the rest.
     Bare,
 }
 
@@ -68,12 +76,15 @@ pub struct ContainerSpec {
     /// None: this machine's own `/usr` and what belongs to it, read-only.
     #[serde(default)]
     pub image: Option<ImageSpec>,
-    /// Folders and files of the machine that are seen inside. The workspace is one of them, at `/workspace`.
+    /// Folders and files of the machine that are seen inside. The workspace is one of them, at
+    /// `/workspace`.
     pub binds: Vec<Bind>,
-    /// The machine's user and group id that the command really has; 65,536 ids from there on are used, and [`Self::HOST_USER`] before it.
+    /// The machine's user and group id that the command really has; 65,536 ids from there on are
+    /// used, and [`Self::HOST_USER`] before it.
     #[serde(default = "default_id_base")]
     pub id_base: u32,
-    /// Limits of the control group above its own, which it shares with other containers. All of them must name the same.
+    /// Limits of the control group above its own, which it shares with other containers. All of
+    /// them must name the same.
     #[serde(default)]
     pub shared_limits: Option<Limits>,
     /// Without it the container reaches nothing.
@@ -100,14 +111,26 @@ impl ContainerSpec {
     pub const ID_BASE: u32 = 100_000;
     /// How many ids a container has.
     pub const ID_COUNT: u32 = crate::overlay::ID_COUNT;
-    /// The id that a command has inside a container without an image. Programs such as PostgreSQL refuse to run as root.
+    /// The id that a command has inside a container without an image. Programs such as PostgreSQL
+    /// refuse to run as root.
     pub const HOST_USER: u32 = 1000;
 
-    /// The host's system with `workspace` at `/workspace`, writable and owned by the container's root.
+    /// The host's system with `workspace` at `/workspace`, writable and owned by the container's
+    /// root.
     pub fn host(workspace: impl Into<PathBuf>) -> Self {
-        let workspace =
-            Bind { source: workspace.into(), destination: "/workspace".into(), read_only: false, owned_by_container: true };
-        Self { image: None, binds: vec![workspace], id_base: Self::ID_BASE, shared_limits: None, egress: None }
+        let workspace = Bind {
+            source: workspace.into(),
+            destination: "/workspace".into(),
+            read_only: false,
+            owned_by_container: true,
+        };
+        Self {
+            image: None,
+            binds: vec![workspace],
+            id_base: Self::ID_BASE,
+            shared_limits: None,
+            egress: None,
+        }
     }
 }
 
@@ -117,12 +140,13 @@ impl ContainerSpec {
 pub struct Bind {
     /// Absolute path on the machine. Its parents need not be readable by the container's root.
     pub source: PathBuf,
-    /// Absolute path inside. The machine's folders in `/etc`, such as `/etc/ssl`, hide what is bound in them.
+    /// Absolute path inside. The machine's folders in `/etc`, such as `/etc/ssl`, hide what is
+    /// bound in them.
     pub destination: PathBuf,
     /// Whether it cannot be written.
     pub read_only: bool,
-    /// Hand everything in it to the container's root first, without following links. Only for folders that are given up to
-    /// the container: a workspace, an output folder.
+    /// Hand everything in it to the container's root first, without following links. Only for
+    /// folders that are given up to the container: a workspace, an output folder.
     #[serde(default)]
     pub owned_by_container: bool,
 }
@@ -146,7 +170,8 @@ pub struct ProcessSpec {
     pub hidden: Vec<PathBuf>,
     /// Folders that it may change, each with its path on the machine, in which no link is followed.
     pub writable: BTreeMap<PathBuf, PathBuf>,
-    /// The folder of its release. It also appears at [`BUILD_FOLDERS`], since tools write their own location into what they install.
+    /// The folder of its release. It also appears at [`BUILD_FOLDERS`], since tools write their own
+    /// location into what they install.
     #[serde(default)]
     pub release: Option<PathBuf>,
     /// Its root, in place of the machine's system.
@@ -160,7 +185,8 @@ pub struct ProcessSpec {
 pub struct ServiceImage {
     /// Unpacked layers with ids from 0, the topmost first.
     pub layers: Vec<PathBuf>,
-    /// The user that the image was made for, as its configuration says. That user's files appear as the instance's own.
+    /// The user that the image was made for, as its configuration says. That user's files appear as
+    /// the instance's own.
     pub user: String,
 }
 
@@ -178,8 +204,9 @@ pub enum Account {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StopPolicy {
-    /// Sent to the command itself, and to each process whose parent ends meanwhile: `TERM`, `SIGINT` … In a container the command is process 1, for which
-    /// the kernel ignores signals that it does not handle.
+    /// Sent to the command itself, and to each process whose parent ends meanwhile: `TERM`,
+    /// `SIGINT` … In a container the command is process 1, for which the kernel ignores signals
+    /// that it does not handle.
     pub signal: String,
     /// After this long everything is killed.
     pub timeout: Millis,
@@ -196,7 +223,9 @@ impl StopPolicy {
     pub fn signal(&self) -> Result<Signal, SpecError> {
         let name = self.signal.trim().to_ascii_uppercase();
         let name = if name.starts_with("SIG") { name } else { format!("SIG{name}") };
-        name.parse().map_err(|_| SpecError::Invalid(format!("`{}` is not a signal such as `TERM` or `INT`", self.signal)))
+        name.parse().map_err(|_| {
+            SpecError::Invalid(format!("`{}` is not a signal such as `TERM` or `INT`", self.signal))
+        })
     }
 }
 
@@ -219,7 +248,8 @@ impl ShimSpec {
     pub fn read(dir: &Path) -> Result<Self, SpecError> {
         let path = dir.join(SPEC_FILE);
         let bytes = fs::read(&path).map_err(|source| SpecError::Read(path.clone(), source))?;
-        let spec: Self = serde_json::from_slice(&bytes).map_err(|source| SpecError::Parse(path, source))?;
+        let spec: Self =
+            serde_json::from_slice(&bytes).map_err(|source| SpecError::Parse(path, source))?;
         spec.check()?;
         Ok(spec)
     }
@@ -238,20 +268,34 @@ impl ShimSpec {
             return invalid(format!("`{name}` is not the name of an environment variable"));
         }
         if !self.cwd.is_absolute() {
-            return invalid(format!("the working directory {} is not absolute", self.cwd.display()));
+            return invalid(format!(
+                "the working directory {} is not absolute",
+                self.cwd.display()
+            ));
         }
         if self.limits.cpu_cores.is_some_and(|cores| !(0.01..=100_000.0).contains(&cores)) {
-            return invalid("the processor limit must be between 0.01 and 100,000 cores".to_owned());
+            return invalid(
+                "the processor limit must be between 0.01 and 100,000 cores".to_owned(),
+            );
         }
         if let Isolation::Container(container) = &self.kind {
             for bind in &container.binds {
-                let plain = |path: &Path| path.is_absolute() && !path.components().any(|part| part.as_os_str() == "..");
-                if !plain(&bind.source) || !plain(&bind.destination) || bind.destination == Path::new("/") {
+                let plain = |path: &Path| {
+                    path.is_absolute() && !path.components().any(|part| part.as_os_str() == "..")
+                };
+                if !plain(&bind.source)
+                    || !plain(&bind.destination)
+                    || bind.destination == Path::new("/")
+                {
                     let (from, to) = (bind.source.display(), bind.destination.display());
-                    return invalid(format!("cannot bind {from} to {to}: both must be absolute, without `..`, and not `/`"));
+                    return invalid(format!(
+                        "cannot bind {from} to {to}: both must be absolute, without `..`, and not `/`"
+                    ));
                 }
             }
-            if container.id_base <= ContainerSpec::HOST_USER || container.id_base.checked_add(ContainerSpec::ID_COUNT).is_none() {
+            if container.id_base <= ContainerSpec::HOST_USER
+                || container.id_base.checked_add(ContainerSpec::ID_COUNT).is_none()
+            {
                 return invalid(
                     "the container's ids must not include 0 (the machine's root) nor run over the last id".to_owned(),
                 );
@@ -272,7 +316,12 @@ mod tests {
             env: BTreeMap::new(),
             cwd: "/".into(),
             kind: Isolation::Container(ContainerSpec::host("/srv/w")),
-            limits: Limits { memory_bytes: Some((4 << 30) + 1), cpu_cores: Some(0.5), pids: None, nofile: None },
+            limits: Limits {
+                memory_bytes: Some((4 << 30) + 1),
+                cpu_cores: Some(0.5),
+                pids: None,
+                nofile: None,
+            },
             time_limit: Some(Millis(90_001)),
             stop: StopPolicy::default(),
             output: OutputPolicy::BUILD,
@@ -296,7 +345,10 @@ mod tests {
             |spec| spec.stop.signal = "HELLO".into(),
             |spec| drop(spec.env.insert("A=B".into(), String::new())),
             |spec| spec.limits.cpu_cores = Some(f64::NAN),
-            |spec| spec.kind = Isolation::Container(ContainerSpec { id_base: 0, ..ContainerSpec::host("/w") }),
+            |spec| {
+                spec.kind =
+                    Isolation::Container(ContainerSpec { id_base: 0, ..ContainerSpec::host("/w") })
+            },
             |spec| spec.kind = Isolation::Container(ContainerSpec::host("/srv/../etc")),
         ];
         for (index, change) in broken.iter().enumerate() {
@@ -309,7 +361,8 @@ mod tests {
 
     #[test]
     fn signal_is_parsed_with_and_without_prefix() {
-        let signal = |text: &str| StopPolicy { signal: text.into(), ..StopPolicy::default() }.signal();
+        let signal =
+            |text: &str| StopPolicy { signal: text.into(), ..StopPolicy::default() }.signal();
         assert_eq!(signal("TERM").unwrap(), Signal::SIGTERM);
         assert_eq!(signal("sigint").unwrap(), Signal::SIGINT);
     }

@@ -1,5 +1,6 @@
-//! The shim's loop: start the command, keep its output, obey signals and deadlines, kill what is left, measure. One thread,
-//! poll(2) on a signalfd and two pipes. Must not know how the command is isolated beyond which control group it is in.
+//! The shim's loop: start the command, keep its output, obey signals and deadlines, kill what is
+//! left, measure. One thread, poll(2) on a signalfd and two pipes. Must not know how the command is
+//! isolated beyond which control group it is in.
 
 use std::{
     collections::BTreeSet,
@@ -38,7 +39,8 @@ use swell_model::units::{Millis, Timestamp};
 use swell_system::files::failed;
 
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait, once all is killed, for the end of the pipes: only an escaped process could hold them open.
+/// How long to wait, once all is killed, for the end of the pipes: only an escaped process could
+/// hold them open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// From now on signals wait for the loop, whatever the shim is doing.
@@ -47,7 +49,9 @@ pub(super) fn block_signals() -> nix::Result<()> {
 }
 
 fn handled_signals() -> SigSet {
-    [Signal::SIGTERM, Signal::SIGINT, Signal::SIGUSR1, Signal::SIGHUP, Signal::SIGCHLD].into_iter().collect()
+    [Signal::SIGTERM, Signal::SIGINT, Signal::SIGUSR1, Signal::SIGHUP, Signal::SIGCHLD]
+        .into_iter()
+        .collect()
 }
 
 /// Runs what `spec` asks to its end. Whatever happens is in the record.
@@ -62,21 +66,29 @@ fn try_run(dir: &Path, spec: &ShimSpec, secrets: &ShimSecrets) -> Result<ExitRec
         why: error.to_string(),
         way_out: "check that the disk is not full".to_owned(),
     })?;
-    let signals = SignalFd::with_flags(&handled_signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK).map_err(system)?;
+    let signals =
+        SignalFd::with_flags(&handled_signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
+            .map_err(system)?;
     let cgroup = match spec.kind {
         Isolation::Bare => None,
-        Isolation::Container(_) | Isolation::Process(_) => Some(create_cgroup(dir, spec).map_err(|error| Failure {
-            what: format!("create the control group {}", spec.cgroup),
-            why: chain(&error),
-            way_out: "`swell doctor` says what this machine allows".to_owned(),
-        })?),
+        Isolation::Container(_) | Isolation::Process(_) => {
+            Some(create_cgroup(dir, spec).map_err(|error| Failure {
+                what: format!("create the control group {}", spec.cgroup),
+                why: chain(&error),
+                way_out: "`swell doctor` says what this machine allows".to_owned(),
+            })?)
+        }
     };
     swell_system::crash::point("shim::before_child");
     let started_at = now();
     let started = Instant::now();
     let mut child = match (&spec.kind, &cgroup) {
-        (Isolation::Container(container), Some(_)) => container::start(dir, spec, container, secrets)?,
-        (Isolation::Process(process), Some(cgroup)) => process::start(dir, spec, process, cgroup, secrets)?,
+        (Isolation::Container(container), Some(_)) => {
+            container::start(dir, spec, container, secrets)?
+        }
+        (Isolation::Process(process), Some(cgroup)) => {
+            process::start(dir, spec, process, cgroup, secrets)?
+        }
         (_, _) => bare::start(dir, spec, secrets)?,
     };
     swell_system::crash::point("shim::after_start");
@@ -141,7 +153,13 @@ struct Supervisor<'a> {
 }
 
 impl<'a> Supervisor<'a> {
-    fn new(spec: &'a ShimSpec, cgroup: Option<Cgroup>, output: Output, child: Child, started: Instant) -> Result<Self, Failure> {
+    fn new(
+        spec: &'a ShimSpec,
+        cgroup: Option<Cgroup>,
+        output: Output,
+        child: Child,
+        started: Instant,
+    ) -> Result<Self, Failure> {
         let pipes = vec![(child.stdout, Stream::Stdout), (child.stderr, Stream::Stderr)];
         for (pipe, _) in &pipes {
             fcntl(pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(system)?;
@@ -153,7 +171,9 @@ impl<'a> Supervisor<'a> {
             pid: child.pid,
             pipes,
             kill_at: None,
-            time_limit_at: spec.time_limit.and_then(|limit| started.checked_add(limit.as_duration())),
+            time_limit_at: spec
+                .time_limit
+                .and_then(|limit| started.checked_add(limit.as_duration())),
             ended: None,
             reaped: false,
             signaled: BTreeSet::new(),
@@ -162,19 +182,26 @@ impl<'a> Supervisor<'a> {
         })
     }
 
-    /// Until the command itself has ended. After the stop signal, also until what it leaves behind has ended or is out of time.
+    /// Until the command itself has ended. After the stop signal, also until what it leaves behind
+    /// has ended or is out of time.
     fn watch(&mut self, signals: &SignalFd) -> Outcome {
         loop {
             let has_children = self.collect_ended();
             let now = Instant::now();
-            let waits = has_children && self.stopped && self.stops_orphans() && self.kill_at.is_some_and(|at| now < at);
+            let waits = has_children
+                && self.stopped
+                && self.stops_orphans()
+                && self.kill_at.is_some_and(|at| now < at);
             if let Some(outcome) = self.ended.take_if(|_| !waits) {
                 return outcome;
             }
             if !self.timed_out && self.time_limit_at.is_some_and(|at| at <= now) {
                 self.timed_out = true;
                 let limit = self.spec.time_limit.unwrap_or_default();
-                self.output.spool.note(super::record::now(), &format!("time limit of {limit} reached; everything is killed\n"));
+                self.output.spool.note(
+                    super::record::now(),
+                    &format!("time limit of {limit} reached; everything is killed\n"),
+                );
                 self.kill_at = Some(now);
             }
             if self.kill_at.is_some_and(|at| at <= now) {
@@ -193,7 +220,9 @@ impl<'a> Supervisor<'a> {
     fn wait_for_event(&mut self, signals: &SignalFd, wait: Option<Duration>) {
         // Rounded up, or the loop would spin through the last millisecond.
         let wait = wait.map(|wait| wait + Duration::from_millis(1));
-        let timeout = wait.map_or(PollTimeout::NONE, |wait| PollTimeout::try_from(wait).unwrap_or(PollTimeout::MAX));
+        let timeout = wait.map_or(PollTimeout::NONE, |wait| {
+            PollTimeout::try_from(wait).unwrap_or(PollTimeout::MAX)
+        });
         let mut fds = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
         fds.extend(self.pipes.iter().map(|(pipe, _)| PollFd::new(pipe.as_fd(), PollFlags::POLLIN)));
         match poll(&mut fds, timeout) {
@@ -203,7 +232,10 @@ impl<'a> Supervisor<'a> {
                 std::thread::sleep(Duration::from_millis(100));
             }
         }
-        let ready = fds[1..].iter().map(|fd| fd.revents().is_some_and(|events| !events.is_empty())).collect::<Vec<_>>();
+        let ready = fds[1..]
+            .iter()
+            .map(|fd| fd.revents().is_some_and(|events| !events.is_empty()))
+            .collect::<Vec<_>>();
         drop(fds);
         if !self.read_pipes(&ready) {
             self.output.flush_if_due();
@@ -263,14 +295,17 @@ impl<'a> Supervisor<'a> {
         !matches!(self.spec.kind, Isolation::Container(_))
     }
 
-    /// Sends the stop signal once to the command, and once to each orphan. So it reaches a program behind a wrapper that ends at once, such as
-    /// a shell script, and a program that stops its own workers is not disturbed in that.
+    /// Sends the stop signal once to the command, and once to each orphan. So it reaches a program
+    /// behind a wrapper that ends at once, such as a shell script, and a program that stops its own
+    /// workers is not disturbed in that.
     fn signal_children(&mut self) {
         // Checked when the spec was read.
         let signal = self.spec.stop.signal().unwrap_or(Signal::SIGTERM);
         let command = (!self.reaped).then_some(self.pid);
-        let orphans = if self.stops_orphans() { bare::children_of(Pid::this()) } else { Vec::new() };
-        // None of them was waited for, so the ids are still their own. A stopped process takes the signal only when it continues.
+        let orphans =
+            if self.stops_orphans() { bare::children_of(Pid::this()) } else { Vec::new() };
+        // None of them was waited for, so the ids are still their own. A stopped process takes the
+        // signal only when it continues.
         for pid in command.into_iter().chain(orphans).filter(|pid| self.signaled.insert(*pid)) {
             if let Err(errno) = kill(pid, signal).and_then(|()| kill(pid, Signal::SIGCONT)) {
                 tracing::warn!(%errno, %signal, "failed to signal the command");
@@ -278,7 +313,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Reaps every child that has ended: the command, and orphans that came to us as their subreaper. Returns whether any still runs.
+    /// Reaps every child that has ended: the command, and orphans that came to us as their
+    /// subreaper. Returns whether any still runs.
     fn collect_ended(&mut self) -> bool {
         loop {
             match reap_ended() {
@@ -308,7 +344,9 @@ impl<'a> Supervisor<'a> {
                 }
             }
             None => {
-                if let Some(outcome) = bare::kill_descendants((!self.reaped).then_some(self.pid), KILL_TIMEOUT) {
+                if let Some(outcome) =
+                    bare::kill_descendants((!self.reaped).then_some(self.pid), KILL_TIMEOUT)
+                {
                     self.note_ended(outcome);
                 }
             }
@@ -349,10 +387,13 @@ impl<'a> Supervisor<'a> {
     }
 }
 
-/// Without a control group: what the kernel counted for reaped children. The peak is that of the largest one.
+/// Without a control group: what the kernel counted for reaped children. The peak is that of the
+/// largest one.
 fn usage_of_children() -> Usage {
     let Ok(usage) = getrusage(UsageWho::RUSAGE_CHILDREN) else { return Usage::default() };
-    let millis = |time: nix::sys::time::TimeVal| (time.tv_sec() as u64) * 1000 + time.tv_usec() as u64 / 1000;
+    let millis = |time: nix::sys::time::TimeVal| {
+        (time.tv_sec() as u64) * 1000 + time.tv_usec() as u64 / 1000
+    };
     Usage {
         memory_peak_bytes: Some(usage.max_rss() as u64 * 1024),
         cpu_ms: Some(millis(usage.user_time()) + millis(usage.system_time())),

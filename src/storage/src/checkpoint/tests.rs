@@ -54,7 +54,10 @@ fn installed_checkpoint_equals_the_original_and_two_snapshots_are_kept() {
     assert_eq!(fs::read_dir(dir.path().join("snapshots")).unwrap().count(), 2);
     let newest = snapshots.newest().unwrap().unwrap();
     newest.verify().unwrap();
-    assert_eq!(newest.applied().unwrap(), Applied { index: 4, log_flushed: Some(4), details: vec![7] });
+    assert_eq!(
+        newest.applied().unwrap(),
+        Applied { index: 4, log_flushed: Some(4), details: vec![7] }
+    );
 
     let copy = dir.path().join("copy");
     newest.copy(&copy).unwrap();
@@ -64,7 +67,10 @@ fn installed_checkpoint_equals_the_original_and_two_snapshots_are_kept() {
     assert!(other.view().get::<Repository>(&key("r104")).unwrap().is_none());
     assert_eq!(other.view().applied(), 4);
     let applied = other.current().applied().unwrap();
-    assert_eq!(applied.log_flushed, None, "what another server's log had on disk says nothing about ours");
+    assert_eq!(
+        applied.log_flushed, None,
+        "what another server's log had on disk says nothing about ours"
+    );
 }
 
 #[test]
@@ -73,7 +79,8 @@ fn snapshot_taken_while_a_table_is_flushed_can_be_installed() {
     let state = StateStore::open(&dir.path().join("state")).unwrap();
     let snapshots = SnapshotStore::open(&dir.path().join("snapshots")).unwrap();
     let db = state.current();
-    // A checkpoint flushes one table after another, and comes to this one after that of repositories.
+    // A checkpoint flushes one table after another, and comes to this one after that of
+    // repositories.
     let flushed = db.family(Table::ArchiveEntries.name()).unwrap();
     let mut in_background = FlushOptions::default();
     in_background.set_wait(false);
@@ -81,7 +88,8 @@ fn snapshot_taken_while_a_table_is_flushed_can_be_installed() {
         for number in 0..8_000_u32 {
             db.rocks().put_cf(flushed, number.to_be_bytes(), [1; 1000]).unwrap();
         }
-        // A table that is still being flushed keeps the next write-ahead log alive, so the checkpoint's manifest lists it.
+        // A table that is still being flushed keeps the next write-ahead log alive, so the
+        // checkpoint's manifest lists it.
         db.rocks().flush_cf_opt(flushed, &in_background).unwrap();
         put(&state, index);
         let snapshot = snapshots.finish(&snapshots.begin(&db).unwrap()).unwrap();
@@ -90,7 +98,9 @@ fn snapshot_taken_while_a_table_is_flushed_can_be_installed() {
 
         let other = StateStore::open(&dir.path().join(format!("other-{index}"))).unwrap();
         other.install(&snapshot).unwrap();
-        assert!(other.view().get::<Repository>(&key(format!("r{index}").as_str())).unwrap().is_some());
+        assert!(
+            other.view().get::<Repository>(&key(format!("r{index}").as_str())).unwrap().is_some()
+        );
     }
 }
 
@@ -136,7 +146,10 @@ fn snapshot_with_a_flipped_or_missing_byte_is_refused_by_file_name() {
     for record in snapshot.manifest().files.iter().filter(|file| file.size > 0) {
         let path = snapshot.file(&record.name);
         let good = fs::read(&path).unwrap();
-        for bad in [good[..good.len() - 1].to_vec(), good.iter().enumerate().map(|(n, byte)| byte ^ u8::from(n == 1)).collect()] {
+        for bad in [
+            good[..good.len() - 1].to_vec(),
+            good.iter().enumerate().map(|(n, byte)| byte ^ u8::from(n == 1)).collect(),
+        ] {
             fs::remove_file(&path).unwrap();
             fs::write(&path, bad).unwrap();
             let error = snapshot.verify().unwrap_err().to_string();
@@ -151,7 +164,13 @@ fn snapshot_with_a_flipped_or_missing_byte_is_refused_by_file_name() {
     snapshot.verify().unwrap();
     state.install(&snapshot).unwrap();
     let manifest = snapshot.path().join(MANIFEST);
-    let text = fs::read_to_string(&manifest).unwrap().replacen("\"name\": \"", "\"name\": \"../", 1);
+    let text =
+        fs::read_to_string(&manifest).unwrap().replacen("\"name\": \"", "\"name\": \"../", 1);
     fs::write(&manifest, text).unwrap();
-    assert!(SnapshotDir::open(snapshot.path()).unwrap_err().to_string().contains("is not the name of a file"));
+    assert!(
+        SnapshotDir::open(snapshot.path())
+            .unwrap_err()
+            .to_string()
+            .contains("is not the name of a file")
+    );
 }

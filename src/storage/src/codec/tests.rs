@@ -1,4 +1,5 @@
-//! Golden bytes: what former programs wrote must still be read, and is still written the same. And: bytes are ordered as keys are.
+//! Golden bytes: what former programs wrote must still be read, and is still written the same. And:
+//! bytes are ordered as keys are.
 
 #![allow(clippy::unwrap_used)]
 
@@ -13,8 +14,8 @@ use swell_model::{
     archive::{ArchiveEntry, ArchiveKind, ArchiveSegment, NumberRanges, SegmentSummary},
     backup::BackupStatus,
     build::{
-        Build, BuildByCommit, BuildByPipeline, BuildCount, LiveAttempt, OpenBuild, PipelineLoad, QueuedBuild, QueuedByRef,
-        Runner, RunnerLoad, cache,
+        Build, BuildByCommit, BuildByPipeline, BuildCount, LiveAttempt, OpenBuild, PipelineLoad,
+        QueuedBuild, QueuedByRef, Runner, RunnerLoad, cache,
     },
     certificate::{self, CertificateAction, CertificateSettings, HostCertificate},
     cluster::{Cluster, IdempotencyKeyByTime, IdempotencyRecord},
@@ -22,8 +23,8 @@ use swell_model::{
     event::Subject,
     flag::{FlagAction, FlagEdit, FlagSet},
     fleet::{
-        Environment, EnvironmentMembers, LostTargets, ObservedTargets, PortLeases, Presence, RegisteredGateway, Target,
-        TargetAttributes, TargetByAddress, TargetByName, TargetsByLabel,
+        Environment, EnvironmentMembers, LostTargets, ObservedTargets, PortLeases, Presence,
+        RegisteredGateway, Target, TargetAttributes, TargetByAddress, TargetByName, TargetsByLabel,
         chunk::TargetChunk,
         observation::{Observation, Progress},
     },
@@ -36,8 +37,8 @@ use swell_model::{
     release::{Artifact, ArtifactByPipeline, ArtifactExpiry, ArtifactUse, Release, ReleaseUse},
     repository::{Bundle, Ref, RefUpdate, Repository},
     rollout::{
-        Deployment, DeploymentByPipeline, OpenRollout, Purpose, RolloutByPipeline, RolloutEvidence, RolloutHead, RolloutPlan,
-        RolloutPlanTargets, RolloutTargets, Verdict,
+        Deployment, DeploymentByPipeline, OpenRollout, Purpose, RolloutByPipeline, RolloutEvidence,
+        RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutTargets, Verdict,
     },
     routing::messages::GatewayId,
     secret::{Content, NewVersion, ReleaseSecrets, SealedValue, Secret, SecretAction},
@@ -49,7 +50,8 @@ use swell_model::{
     units::{ByteSize, Millis, Timestamp},
 };
 
-/// One line a table: its name, a key, a value. Add lines for new formats (`print_golden` prints them); after the first release, never change one.
+/// One line a table: its name, a key, a value. Add lines for new formats (`print_golden` prints
+/// them); after the first release, never change one.
 const GOLDEN: &str = include_str!("golden.txt");
 
 /// Decodes as the table's record and encodes again.
@@ -152,11 +154,19 @@ macro_rules! of_table {
 fn former_values_are_read_and_written_the_same() {
     let mut seen = BTreeSet::new();
     for line in GOLDEN.lines() {
-        let [table, key, value] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("not three words: {line}") };
+        let [table, key, value] = line.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("not three words: {line}")
+        };
         let table = *Table::ALL.iter().find(|known| known.name() == table).unwrap();
-        let (key, value) = (hex::decode(key.trim_matches('-')).unwrap(), hex::decode(value).unwrap());
+        let (key, value) =
+            (hex::decode(key.trim_matches('-')).unwrap(), hex::decode(value).unwrap());
         let again = of_table!(table, again(&value));
-        assert_eq!((hex::encode(again.0), hex::encode(again.1)), (hex::encode(key), hex::encode(value)), "{}", table.name());
+        assert_eq!(
+            (hex::encode(again.0), hex::encode(again.1)),
+            (hex::encode(key), hex::encode(value)),
+            "{}",
+            table.name()
+        );
         seen.insert(table);
     }
     assert_eq!(seen, BTreeSet::from(Table::ALL), "each table has its golden bytes");
@@ -167,7 +177,12 @@ fn former_values_are_read_and_written_the_same() {
 fn print_golden() {
     let (mut world, file) = World::with_fleet(2, FILE);
     world.ok(RepositoryAction::Create { name: name("site"), default_branch: "main".into() });
-    let update = RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)), is_forced: false };
+    let update = RefUpdate {
+        name: "refs/heads/main".into(),
+        old: None,
+        new: Some(commit(1)),
+        is_forced: false,
+    };
     let bundle = Some((artifact(9).digest, ByteSize(77)));
     world.ok(RepositoryAction::Push { repository: name("site"), updates: vec![update], bundle });
     world.ok(ServerAction::Found { server: 1, info: server_info(1).into() });
@@ -189,17 +204,34 @@ fn print_golden() {
         intact: None,
     });
     let saved = cache::NewCache { key: of_cache, index: inputs };
-    world.ok(cache::CacheAction::Save { build: live, attempt: 1, cache: saved, bytes: 7, total_bytes_max: 70 });
+    world.ok(cache::CacheAction::Save {
+        build: live,
+        attempt: 1,
+        cache: saved,
+        bytes: 7,
+        total_bytes_max: 70,
+    });
     world.tables.put(&cache::BuildByInputs { inputs, build: live }).unwrap();
     world.request(3);
-    let authority =
-        certificate::Authority { directory: "https://ca.example.com/dir".into(), ca: None, email: None, binding: None };
-    let settings = Box::new(CertificateSettings { environment: name("production"), gateways: Default::default(), authority });
+    let authority = certificate::Authority {
+        directory: "https://ca.example.com/dir".into(),
+        ca: None,
+        email: None,
+        binding: None,
+    };
+    let settings = Box::new(CertificateSettings {
+        environment: name("production"),
+        gateways: Default::default(),
+        authority,
+    });
     world.ok(CertificateAction::Request { host: name("shop.example.com"), settings });
     world.ok(ImageAction::Import { name: name("debian:13"), image: Box::default() });
     let expiry = ArtifactExpiry { expires_at: Timestamp(7), digest: artifact(9).digest };
     world.tables.put(&expiry).unwrap();
-    world.tables.put(&Cleanup { subject: Subject::Pipeline(name("blog")), successor: None }).unwrap();
+    world
+        .tables
+        .put(&Cleanup { subject: Subject::Pipeline(name("blog")), successor: None })
+        .unwrap();
     world.tables.put(&ReleaseNumbers { pipeline: name("blog"), next_release: 4 }).unwrap();
     let summary = SegmentSummary {
         kind: ArchiveKind::Builds,
@@ -213,35 +245,93 @@ fn print_golden() {
         last_at: Timestamp(2),
     };
     world.tables.put(&ArchiveSegment { level: 1, number: 4, summary }).unwrap();
-    let cursor = NotificationCursor { receiver: name("chat"), delivered: name("7.0"), batch_end: name("9.1") };
+    let cursor = NotificationCursor {
+        receiver: name("chat"),
+        delivered: name("7.0"),
+        batch_end: name("9.1"),
+    };
     world.tables.put(&cursor).unwrap();
     let serves = swell_model::routing::messages::ServedServices::All;
-    world.tables.put(&RegisteredGateway { id: GatewayId("5e".into()), name: "edge".into(), serves, revision: 7 }).unwrap();
     world
         .tables
-        .put(&LostTargets { chunk: 0, targets: TargetChunk::of(&[3].into(), 0), since: [(3, world.now)].into() })
+        .put(&RegisteredGateway {
+            id: GatewayId("5e".into()),
+            name: "edge".into(),
+            serves,
+            revision: 7,
+        })
         .unwrap();
-    world.ok(ClusterAction::RecordActorFailure { subject: Subject::Cluster, why: Some("it fails".into()) });
+    world
+        .tables
+        .put(&LostTargets {
+            chunk: 0,
+            targets: TargetChunk::of(&[3].into(), 0),
+            since: [(3, world.now)].into(),
+        })
+        .unwrap();
+    world.ok(ClusterAction::RecordActorFailure {
+        subject: Subject::Cluster,
+        why: Some("it fails".into()),
+    });
     world.ok(ClusterAction::RecordBackup { manifest: artifact(9).digest, missing_objects: 1 });
     let with_key = RepositoryAction::Create { name: name("docs"), default_branch: "main".into() };
     let command = Command { idempotency_key: Some("again".into()), ..world.command(with_key) };
     world.propose(command).unwrap();
-    let grant = Box::new(Grant { environments: Some([name("production")].into()), ..Grant::new(Role::Gateway, "edge") });
+    let grant = Box::new(Grant {
+        environments: Some([name("production")].into()),
+        ..Grant::new(Role::Gateway, "edge")
+    });
     world.ok(set_authority(1));
     let version = Some(NewVersion { content: Content::Sealed(vec![1]), is_text: true });
-    world.ok(SecretAction::Set { name: name("db"), environment: None, version, scope: None, why: None });
+    world.ok(SecretAction::Set {
+        name: name("db"),
+        environment: None,
+        version,
+        scope: None,
+        why: None,
+    });
     let pins = [(name("production"), [(name("db"), 1)].into())].into();
-    world.put(&ReleaseSecrets { release: name("shop@1"), git_ref: Some("refs/heads/main".to_owned()), pins });
-    world.ok(TokenAction::Create { hash: artifact(9).digest, grant, lifetime: Millis::from_secs(60), why: None });
+    world.put(&ReleaseSecrets {
+        release: name("shop@1"),
+        git_ref: Some("refs/heads/main".to_owned()),
+        pins,
+    });
+    world.ok(TokenAction::Create {
+        hash: artifact(9).digest,
+        grant,
+        lifetime: Millis::from_secs(60),
+        why: None,
+    });
     world.put(&Deployment { stable: Some(name("shop@1")), ..world.deployment() });
     let (environment, pipeline) = (name("production"), name("shop"));
     let (task, service, timeout, target, input) = Default::default();
-    world.ok(TaskAction::Request { environment, pipeline, task, command: vec!["true".into()], service, timeout, target, input });
-    let edit = FlagEdit::Set { shares: Default::default(), users: Default::default(), unlisted: Default::default() };
-    world.ok(FlagAction { environment: name("production"), pipeline: name("shop"), name: name("new"), edit, why: None });
+    world.ok(TaskAction::Request {
+        environment,
+        pipeline,
+        task,
+        command: vec!["true".into()],
+        service,
+        timeout,
+        target,
+        input,
+    });
+    let edit = FlagEdit::Set {
+        shares: Default::default(),
+        users: Default::default(),
+        unlisted: Default::default(),
+    };
+    world.ok(FlagAction {
+        environment: name("production"),
+        pipeline: name("shop"),
+        name: name("new"),
+        edit,
+        why: None,
+    });
     for table in Table::ALL {
         match of_table!(table, first(&world)) {
-            Some((key, value)) => println!("golden {} -{} {}", table.name(), hex::encode(key), hex::encode(value)),
+            Some((key, value)) => {
+                println!("golden {} -{} {}", table.name(), hex::encode(key), hex::encode(value))
+            }
             None => println!("missing {}", table.name()),
         }
     }
@@ -253,7 +343,10 @@ fn newer_format_is_refused_by_number() {
     bytes[0] = 2;
     assert_eq!(decode::<u64>(&bytes), Err(CodecError::UnknownFormat(2)));
     assert_eq!(decode::<u64>(&[]), Err(CodecError::Empty));
-    assert!(matches!(decode::<u64>(&bytes[..1].iter().map(|_| 1).collect::<Vec<_>>()), Err(CodecError::Undecodable(_))));
+    assert!(matches!(
+        decode::<u64>(&bytes[..1].iter().map(|_| 1).collect::<Vec<_>>()),
+        Err(CodecError::Undecodable(_))
+    ));
 }
 
 fn part() -> impl Strategy<Value = KeyPart> {

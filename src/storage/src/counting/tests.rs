@@ -16,8 +16,8 @@ use swell_model::{
         cache::{CacheAction, Lookup, NewCache},
     },
     command::{
-        Action, ArtifactAction, BuildAction, ClusterAction, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction,
-        RolloutAction,
+        Action, ArtifactAction, BuildAction, ClusterAction, EnvironmentAction, FleetAction,
+        PipelineAction, RepositoryAction, RolloutAction,
     },
     content::Level,
     digest::Digest,
@@ -65,16 +65,28 @@ fn counting_tables_count_every_access_and_change_nothing() {
     let bytes = encode(&repository("one")).unwrap().len() as u64;
     tables.put(&repository("one")).unwrap();
     tables.put(&repository("two")).unwrap();
-    assert_eq!(tables.counts(), Counts { writes: 2, written_bytes: 2 * bytes, ..Counts::default() });
+    assert_eq!(
+        tables.counts(),
+        Counts { writes: 2, written_bytes: 2 * bytes, ..Counts::default() }
+    );
     let before = tables.counts();
     assert_eq!(tables.get::<Repository>(&key("one")).unwrap(), Some(repository("one")));
     assert_eq!(tables.get::<Repository>(&key("none")).unwrap(), None);
     assert_eq!(tables.scan::<Repository>(&Scan::all(), 9).unwrap().len(), 2);
-    let read = Counts { gets: 2, scans: 1, scanned_records: 2, read_bytes: 3 * bytes, ..Counts::default() };
+    let read = Counts {
+        gets: 2,
+        scans: 1,
+        scanned_records: 2,
+        read_bytes: 3 * bytes,
+        ..Counts::default()
+    };
     assert_eq!(tables.counts() - before, read);
     tables.delete::<Repository>(&key("one")).unwrap();
     assert_eq!(tables.counts().writes, 3);
-    assert_eq!(tables.into_inner().scan::<Repository>(&Scan::all(), 9).unwrap(), [repository("two")]);
+    assert_eq!(
+        tables.into_inner().scan::<Repository>(&Scan::all(), 9).unwrap(),
+        [repository("two")]
+    );
 }
 
 #[test]
@@ -94,7 +106,8 @@ fn bytes_are_those_that_state_keeps() {
 /// Targets at 1×; pipelines with a queued build are half as many.
 const TARGETS: u32 = 20;
 
-/// A fleet of `scale` times [`TARGETS`] that runs one release and is about to get another, and a queue of builds.
+/// A fleet of `scale` times [`TARGETS`] that runs one release and is about to get another, and a
+/// queue of builds.
 fn world(scale: u32) -> (World, PipelineFile) {
     let (mut world, file) = World::with_fleet(TARGETS * scale, FILE);
     for number in 0..TARGETS / 2 * scale {
@@ -154,9 +167,12 @@ fn changed(world: &mut World, file: &PipelineFile) -> (RolloutId, u32) {
     (id, targets.min().unwrap())
 }
 
-/// A rollout that changes every target at once, to a release with one port more than the stable one.
+/// A rollout that changes every target at once, to a release with one port more than the stable
+/// one.
 fn whole_fleet(world: &mut World) -> RolloutId {
-    let text = FILE.replace(r#"[1, "50%", "100%"]"#, r#"["100%"]"#).replace("{ http", r#"{ admin = "auto", http"#);
+    let text = FILE
+        .replace(r#"[1, "50%", "100%"]"#, r#"["100%"]"#)
+        .replace("{ http", r#"{ admin = "auto", http"#);
     let release = world.release(2, &PipelineFile::parse(&text).unwrap());
     let id = world.start(&release, Purpose::Deploy).unwrap();
     assert_eq!(world.wave_targets(id).len(), u64::from(world.index_of_targets()));
@@ -179,11 +195,24 @@ fn report(world: &World, rollout: RolloutId, target: u32, progress: Progress) ->
         output_blob: None,
     });
     let (pipeline, assigned_by) = (name("shop"), world.assigned_by(target));
-    Report { pipeline, release, assigned_by, progress, serving: true, instances: Vec::new(), failure }
+    Report {
+        pipeline,
+        release,
+        assigned_by,
+        progress,
+        serving: true,
+        instances: Vec::new(),
+        failure,
+    }
 }
 
 fn restart() -> EnvironmentAction {
-    EnvironmentAction::Restart { name: name("production"), pipeline: name("shop"), target: Some(name("web-3")), why: None }
+    EnvironmentAction::Restart {
+        name: name("production"),
+        pipeline: name("shop"),
+        target: Some(name("web-3")),
+        why: None,
+    }
 }
 
 /// Returns the selector of that target.
@@ -215,14 +244,22 @@ const COMMANDS: &[(&str, Prepare)] = &[
         let (id, target) = changed(world, file);
         report_of(world, id, target, Progress::Failed).into()
     }),
-    ("join of a new target", |world, _| FleetAction::Join { info: info(world.index_of_targets()) }.into()),
-    ("join with a new agent", |_, _| FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..info(3) } }.into()),
-    ("import of an image", |_, _| ImageAction::Import { name: name("os"), image: Box::default() }.into()),
+    ("join of a new target", |world, _| {
+        FleetAction::Join { info: info(world.index_of_targets()) }.into()
+    }),
+    ("join with a new agent", |_, _| {
+        FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..info(3) } }.into()
+    }),
+    ("import of an image", |_, _| {
+        ImageAction::Import { name: name("os"), image: Box::default() }.into()
+    }),
     ("removal of an image", |world, _| {
         world.ok(ImageAction::Import { name: name("os"), image: Box::default() });
         ImageAction::Remove { name: name("os") }.into()
     }),
-    ("record of a backup", |_, _| ClusterAction::RecordBackup { manifest: Default::default(), missing_objects: 0 }.into()),
+    ("record of a backup", |_, _| {
+        ClusterAction::RecordBackup { manifest: Default::default(), missing_objects: 0 }.into()
+    }),
     ("delivery of a forge", |world, _| {
         at_forge(world);
         TriggerAction::Deliver { pipelines: vec![name("shop")], pull_request: None }.into()
@@ -235,25 +272,38 @@ const COMMANDS: &[(&str, Prepare)] = &[
     }),
     ("offer of caches", |world, _| offer(running(world)).into()),
     ("new cache", |world, _| {
-        let (build, cache) = (running(world), NewCache { key: Default::default(), index: Digest::default() });
+        let (build, cache) =
+            (running(world), NewCache { key: Default::default(), index: Digest::default() });
         world.ok(offer(build));
         CacheAction::Save { build, attempt: 1, cache, bytes: 1, total_bytes_max: 9 }.into()
     }),
     ("eviction of caches", |world, _| {
-        let (build, cache) = (running(world), NewCache { key: Default::default(), index: Digest::default() });
+        let (build, cache) =
+            (running(world), NewCache { key: Default::default(), index: Digest::default() });
         world.ok(offer(build));
         world.ok(CacheAction::Save { build, attempt: 1, cache, bytes: 1, total_bytes_max: 9 });
         world.ok(ArtifactAction::RecordLevel { level: Level::Low });
         CacheAction::Evict.into()
     }),
     ("cursor of notifications", |_, _| {
-        let cursor = NotificationCursor { receiver: name("chat"), delivered: name("1.0"), batch_end: name("2.0") };
+        let cursor = NotificationCursor {
+            receiver: name("chat"),
+            delivered: name("1.0"),
+            batch_end: name("2.0"),
+        };
         ClusterAction::RecordNotified { cursor }.into()
     }),
     ("registration of a gateway", |_, _| {
-        FleetAction::RegisterGateway { id: GatewayId("5e".into()), name: "edge".into(), serves: ServedServices::All }.into()
+        FleetAction::RegisterGateway {
+            id: GatewayId("5e".into()),
+            name: "edge".into(),
+            serves: ServedServices::All,
+        }
+        .into()
     }),
-    ("departure of a gateway", |_, _| FleetAction::ForgetGateways { gateways: vec![GatewayId("5e".into())] }.into()),
+    ("departure of a gateway", |_, _| {
+        FleetAction::ForgetGateways { gateways: vec![GatewayId("5e".into())] }.into()
+    }),
     ("loss of one target", |world, _| {
         let count = world.index_of_targets();
         world.connect(1, &(1..count).collect());
@@ -265,7 +315,13 @@ const COMMANDS: &[(&str, Prepare)] = &[
     }),
     ("token create", |_, _| {
         let grant = Box::new(Grant::new(Role::Viewer, "ada"));
-        TokenAction::Create { hash: Default::default(), grant, lifetime: default_lifetime(Role::Viewer), why: None }.into()
+        TokenAction::Create {
+            hash: Default::default(),
+            grant,
+            lifetime: default_lifetime(Role::Viewer),
+            why: None,
+        }
+        .into()
     }),
     ("identity join", |world, _| {
         world.ok(identities::join_token(1, Role::Agent, identities::uses(1)));
@@ -277,42 +333,83 @@ const COMMANDS: &[(&str, Prepare)] = &[
         IdentityAction::Renew { token: identities::id(2) }.into()
     }),
     ("build request", |_, _| request(9).into()),
-    ("build assign", |world, _| BuildAction::Assign { build: queued(world), runner: name("r1") }.into()),
-    ("runner drain", |_, _| FleetAction::EditRunner { name: name("r1"), labels: None, is_drained: Some(true) }.into()),
+    ("build assign", |world, _| {
+        BuildAction::Assign { build: queued(world), runner: name("r1") }.into()
+    }),
+    ("runner drain", |_, _| {
+        FleetAction::EditRunner { name: name("r1"), labels: None, is_drained: Some(true) }.into()
+    }),
     ("runner removal", |world, _| {
-        world.ok(FleetAction::RegisterRunner { name: name("spare"), info: swell_model::build::Resources::default().into() });
+        world.ok(FleetAction::RegisterRunner {
+            name: name("spare"),
+            info: swell_model::build::Resources::default().into(),
+        });
         FleetAction::RemoveRunner { name: name("spare") }.into()
     }),
     ("build progress", |world, _| {
         let build = running(world);
         BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(Phase::ALL[0]) }.into()
     }),
-    ("build facts", |world, _| BuildAction::RecordFacts { build: running(world), attempt: 1, facts: Box::default() }.into()),
+    ("build facts", |world, _| {
+        BuildAction::RecordFacts { build: running(world), attempt: 1, facts: Box::default() }.into()
+    }),
     ("build end", |world, file| {
         let build = running(world);
         for phase in Phase::ALL {
             world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
         }
-        BuildAction::Succeed { build, attempt: 1, artifact: artifact(9), file: Box::new(file.clone()), log: None }.into()
+        BuildAction::Succeed {
+            build,
+            attempt: 1,
+            artifact: artifact(9),
+            file: Box::new(file.clone()),
+            log: None,
+        }
+        .into()
     }),
     ("push", |_, _| {
-        let update = RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)), is_forced: false };
+        let update = RefUpdate {
+            name: "refs/heads/main".into(),
+            old: None,
+            new: Some(commit(1)),
+            is_forced: false,
+        };
         let bundle = Some((Digest::of(b"bundle"), ByteSize(77)));
         RepositoryAction::Push { repository: name("site"), updates: vec![update], bundle }.into()
     }),
-    ("protect", |_, _| RepositoryAction::Protect { repository: name("site"), branch: "release/*".into() }.into()),
-    ("unprotect", |_, _| RepositoryAction::Unprotect { repository: name("site"), branch: "main".into() }.into()),
-    ("cordon", |_, _| FleetAction::Cordon { name: name("web-3"), why: "its disk is replaced".into() }.into()),
+    ("protect", |_, _| {
+        RepositoryAction::Protect { repository: name("site"), branch: "release/*".into() }.into()
+    }),
+    ("unprotect", |_, _| {
+        RepositoryAction::Unprotect { repository: name("site"), branch: "main".into() }.into()
+    }),
+    ("cordon", |_, _| {
+        FleetAction::Cordon { name: name("web-3"), why: "its disk is replaced".into() }.into()
+    }),
     ("uncordon", |world, _| {
         world.ok(FleetAction::Cordon { name: name("web-3"), why: "its disk is replaced".into() });
         FleetAction::Uncordon { name: name("web-3") }.into()
     }),
     ("restart of one target", |_, _| restart().into()),
-    ("healing", |_, _| EnvironmentAction::Heal { name: name("production"), pipeline: name("shop"), targets: [3].into() }.into()),
-    ("move of instances", |_, _| EnvironmentAction::MoveInstances { name: name("production"), pipeline: name("shop") }.into()),
+    ("healing", |_, _| {
+        EnvironmentAction::Heal {
+            name: name("production"),
+            pipeline: name("shop"),
+            targets: [3].into(),
+        }
+        .into()
+    }),
+    ("move of instances", |_, _| {
+        EnvironmentAction::MoveInstances { name: name("production"), pipeline: name("shop") }.into()
+    }),
     ("step of a restart", |world, _| {
         world.ok(restart());
-        EnvironmentAction::AdvanceRestart { name: name("production"), pipeline: name("shop"), overdue: Default::default() }.into()
+        EnvironmentAction::AdvanceRestart {
+            name: name("production"),
+            pipeline: name("shop"),
+            overdue: Default::default(),
+        }
+        .into()
     }),
     ("drain", |_, _| FleetAction::Drain { name: name("web-3"), why: None }.into()),
     ("target rename", |world, _| {
@@ -320,12 +417,24 @@ const COMMANDS: &[(&str, Prepare)] = &[
         FleetAction::Rename { name: name("web-3"), to: name("db-3") }.into()
     }),
     ("environment create", |world, _| {
-        EnvironmentAction::Create { name: name("staging"), selector: label_one_target(world), policy: Default::default() }.into()
+        EnvironmentAction::Create {
+            name: name("staging"),
+            selector: label_one_target(world),
+            policy: Default::default(),
+        }
+        .into()
     }),
     ("selector edit", |world, _| {
         let selector = [("role".into(), "none".into())].into();
-        world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy: Default::default() });
-        let edit = EnvironmentEdit { selector: Some(label_one_target(world)), ..EnvironmentEdit::default() };
+        world.ok(EnvironmentAction::Create {
+            name: name("staging"),
+            selector,
+            policy: Default::default(),
+        });
+        let edit = EnvironmentEdit {
+            selector: Some(label_one_target(world)),
+            ..EnvironmentEdit::default()
+        };
         EnvironmentAction::Edit { name: name("staging"), edit }.into()
     }),
     ("policy edit", |_, _| {
@@ -334,11 +443,20 @@ const COMMANDS: &[(&str, Prepare)] = &[
     }),
     ("undeploy", |_, _| undeploy().into()),
     ("environment rename", |world, _| {
-        after_undeploy(world, EnvironmentAction::Rename { name: name("production"), to: name("live") })
+        after_undeploy(
+            world,
+            EnvironmentAction::Rename { name: name("production"), to: name("live") },
+        )
     }),
-    ("environment removal", |world, _| after_undeploy(world, EnvironmentAction::Remove { name: name("production") })),
-    ("pipeline rename", |world, _| after_undeploy(world, PipelineAction::Rename { name: name("shop"), to: name("store") })),
-    ("pipeline removal", |world, _| after_undeploy(world, PipelineAction::Remove { name: name("shop") })),
+    ("environment removal", |world, _| {
+        after_undeploy(world, EnvironmentAction::Remove { name: name("production") })
+    }),
+    ("pipeline rename", |world, _| {
+        after_undeploy(world, PipelineAction::Rename { name: name("shop"), to: name("store") })
+    }),
+    ("pipeline removal", |world, _| {
+        after_undeploy(world, PipelineAction::Remove { name: name("shop") })
+    }),
     ("freeze", |_, _| freeze().into()),
     ("unfreeze", |world, _| {
         world.ok(freeze());
@@ -347,7 +465,15 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("rollout start", |world, file| {
         let release = world.release(2, file);
         let environment = name("production");
-        RolloutAction::Create { environment, release, purpose: Purpose::Deploy, why: None, if_plan: None, force: false }.into()
+        RolloutAction::Create {
+            environment,
+            release,
+            purpose: Purpose::Deploy,
+            why: None,
+            if_plan: None,
+            force: false,
+        }
+        .into()
     }),
     ("wave start", |world, file| {
         let rollout = rolling(world, file);
@@ -358,27 +484,53 @@ const COMMANDS: &[(&str, Prepare)] = &[
     ("elapsed time of a gate", |world, file| {
         let (rollout, _) = changed(world, file);
         let elapsed = Millis(5000);
-        RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned: 1, elapsed }.into()
+        RolloutAction::RecordElapsed { rollout, wave: 0, step: 0, targets_assigned: 1, elapsed }
+            .into()
     }),
     ("verdict", |world, file| {
         let (rollout, target) = changed(world, file);
         let healthy = report_of(world, rollout, target, Progress::Healthy);
         world.ok(healthy);
         let (gate, verdict) = (Gate::Convergence, Verdict::Pass);
-        RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate, verdict, evidence: evidence(verdict) }.into()
+        RolloutAction::RecordVerdict {
+            rollout,
+            wave: 0,
+            step: 0,
+            gate,
+            verdict,
+            evidence: evidence(verdict),
+        }
+        .into()
     }),
-    ("next round of analysis", |world, file| RolloutAction::BeginRound { rollout: changed(world, file).0, after: 0 }.into()),
+    ("next round of analysis", |world, file| {
+        RolloutAction::BeginRound { rollout: changed(world, file).0, after: 0 }.into()
+    }),
     ("end of the warm time", |world, file| {
         world.deployed(2, file);
         let rollout = world.deployment().split.unwrap().rollout;
-        EnvironmentAction::StopWarmRelease { name: name("production"), pipeline: name("shop"), rollout }.into()
+        EnvironmentAction::StopWarmRelease {
+            name: name("production"),
+            pipeline: name("shop"),
+            rollout,
+        }
+        .into()
     }),
     ("record of failing requests", |_, _| {
         let failing = Some(FailingRequests { requests: 100, errors: 50 });
-        EnvironmentAction::RecordFailingRequests { name: name("production"), pipeline: name("shop"), failing }.into()
+        EnvironmentAction::RecordFailingRequests {
+            name: name("production"),
+            pipeline: name("shop"),
+            failing,
+        }
+        .into()
     }),
-    ("pause", |world, file| RolloutAction::Pause { rollout: rolling(world, file), why: Some("lunch".into()) }.into()),
-    ("abort", |world, file| RolloutAction::Abort { rollout: changed(world, file).0, why: Some("it burns".into()) }.into()),
+    ("pause", |world, file| {
+        RolloutAction::Pause { rollout: rolling(world, file), why: Some("lunch".into()) }.into()
+    }),
+    ("abort", |world, file| {
+        RolloutAction::Abort { rollout: changed(world, file).0, why: Some("it burns".into()) }
+            .into()
+    }),
     ("return of one target", |world, file| {
         let (rollout, target) = changed(world, file);
         world.ok(RolloutAction::Abort { rollout, why: Some("it burns".into()) });
@@ -393,10 +545,20 @@ const COMMANDS: &[(&str, Prepare)] = &[
         let rollout = whole_fleet(world);
         world.change_wave(rollout);
         let healthy = report(world, rollout, 0, Progress::Healthy);
-        let reports = world.reports(world.wave_targets(rollout).iter().map(|target| (target, healthy.clone())).collect());
+        let reports = world.reports(
+            world.wave_targets(rollout).iter().map(|target| (target, healthy.clone())).collect(),
+        );
         world.ok(reports);
         let (gate, verdict) = (Gate::Convergence, Verdict::Pass);
-        RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate, verdict, evidence: evidence(verdict) }.into()
+        RolloutAction::RecordVerdict {
+            rollout,
+            wave: 0,
+            step: 0,
+            gate,
+            verdict,
+            evidence: evidence(verdict),
+        }
+        .into()
     }),
     ("return of every target", |world, _| {
         let rollout = whole_fleet(world);
@@ -447,7 +609,8 @@ fn apply_cost_does_not_grow_with_the_fleet() {
     println!("{:28} {:>24} {:>24} {:>24}", "command", "1x", "10x", "50x");
     for (command, prepare) in COMMANDS {
         let counts = worlds.each_ref().map(|world| counts_of(*prepare, world));
-        let shown = counts.map(|counts| format!("{} records, {} B", operations(counts), bytes(counts)));
+        let shown =
+            counts.map(|counts| format!("{} records, {} B", operations(counts), bytes(counts)));
         println!("{command:28} {:>24} {:>24} {:>24}", shown[0], shown[1], shown[2]);
         if grows(counts[0], counts[2]) {
             wrong.push(format!("`{command}` costs more in a larger fleet: {shown:?}"));
@@ -465,18 +628,35 @@ fn rollout_is_planned_and_decided_without_reading_each_target() {
         let tables = CountingTables::new(world.tables);
         let seen = Conditions::from_state(&tables, &rollout, Millis(0)).unwrap();
         let step = next(&tables, &rollout, &seen).unwrap().action;
-        assert_eq!(step, Some(RolloutAction::AssignTargets { rollout: id, targets, left_out: Default::default() }));
+        assert_eq!(
+            step,
+            Some(RolloutAction::AssignTargets {
+                rollout: id,
+                targets,
+                left_out: Default::default()
+            })
+        );
         let decided = tables.counts();
-        assert!(matches!(start_or_reject(&tables, &rollout, Default::default()).unwrap(), RolloutAction::Start { .. }));
+        assert!(matches!(
+            start_or_reject(&tables, &rollout, Default::default()).unwrap(),
+            RolloutAction::Start { .. }
+        ));
         [decided, tables.counts() - decided]
     });
-    for (what, small, large) in [("decision", costs[0][0], costs[1][0]), ("plan", costs[0][1], costs[1][1])] {
-        assert!(!grows(small, large), "a {what} costs more in a larger fleet: {small:?} and {large:?}");
+    for (what, small, large) in
+        [("decision", costs[0][0], costs[1][0]), ("plan", costs[0][1], costs[1][1])]
+    {
+        assert!(
+            !grows(small, large),
+            "a {what} costs more in a larger fleet: {small:?} and {large:?}"
+        );
     }
 }
 
-/// The commands that change or judge all targets of a rollout (docs/adr/0010-what-the-steps-of-a-rollout-read.md).
-const STEPS: [&str; 4] = ["verdict", "change of every target", "end of a rollout", "return of every target"];
+/// The commands that change or judge all targets of a rollout
+/// (docs/adr/0010-what-the-steps-of-a-rollout-read.md).
+const STEPS: [&str; 4] =
+    ["verdict", "change of every target", "end of a rollout", "return of every target"];
 
 /// The batches of one target.
 const BATCHES: [&str; 2] = ["wave start", "return of one target"];
@@ -489,7 +669,9 @@ fn lost_targets_of_other_chunks_cost_a_rollout_nothing() {
     let since = lost.iter().map(|target| (target, Timestamp(1))).collect();
     beside.0.put(&LostTargets { chunk: 1, targets: TargetChunk::of(&lost, 1), since });
 
-    for (command, prepare) in COMMANDS.iter().filter(|(command, _)| STEPS.contains(command) || BATCHES.contains(command)) {
+    for (command, prepare) in
+        COMMANDS.iter().filter(|(command, _)| STEPS.contains(command) || BATCHES.contains(command))
+    {
         assert_eq!(counts_of(*prepare, &beside), counts_of(*prepare, &alone), "{command}");
     }
     let [alone, beside] = [alone, beside].map(|(mut world, file)| {
@@ -502,10 +684,18 @@ fn lost_targets_of_other_chunks_cost_a_rollout_nothing() {
 }
 
 /// The commands that take something from every target (docs/adr/0016-names-stay-keys.md).
-const REMOVALS: [&str; 5] = ["undeploy", "environment rename", "environment removal", "pipeline rename", "pipeline removal"];
+const REMOVALS: [&str; 5] = [
+    "undeploy",
+    "environment rename",
+    "environment removal",
+    "pipeline rename",
+    "pipeline removal",
+];
 
-/// The commands that read the members of an environment for a restart (docs/adr/0017-health-restarts-and-logs.md).
-const RESTARTS: [&str; 4] = ["restart of one target", "healing", "move of instances", "step of a restart"];
+/// The commands that read the members of an environment for a restart
+/// (docs/adr/0017-health-restarts-and-logs.md).
+const RESTARTS: [&str; 4] =
+    ["restart of one target", "healing", "move of instances", "step of a restart"];
 
 /// The fleets above fit into one chunk, and do not show what grows with the number of chunks.
 #[test]

@@ -36,8 +36,12 @@ impl Gaps {
 
     /// Takes the events of `filled` out of the gaps.
     pub fn remove(&mut self, filled: Gap) {
-        let rests =
-            |gap: &Gap| [Gap { up_to: gap.up_to.min(filled.after), ..*gap }, Gap { after: gap.after.max(filled.up_to), ..*gap }];
+        let rests = |gap: &Gap| {
+            [
+                Gap { up_to: gap.up_to.min(filled.after), ..*gap },
+                Gap { after: gap.after.max(filled.up_to), ..*gap },
+            ]
+        };
         self.0 = self.0.iter().flat_map(rests).filter(|gap| gap.after < gap.up_to).collect();
     }
 

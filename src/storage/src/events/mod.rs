@@ -1,12 +1,13 @@
-//! The database `events/`: what happened, by sequence number, by subject, and those of the audit. Append-only, outside state and its snapshots. Knows
-//! nothing of who reads.
+//! The database `events/`: what happened, by sequence number, by subject, and those of the audit.
+//! Append-only, outside state and its snapshots. Knows nothing of who reads.
 //!
-//! Events are written before the state that they belong to, without a sync. A server that dies in between applies the same entries
-//! again and writes the same bytes; what state does not show yet is not read either. After a power loss the tail may be missing
-//! although state is further: [`EventStore::last_written`] shows it, and the node applies from an older state again.
+//! Events are written before the state that they belong to, without a sync. A server that dies in
+//! between applies the same entries again and writes the same bytes; what state does not show yet
+//! is not read either. After a power loss the tail may be missing although state is further:
+//! [`EventStore::last_written`] shows it, and the node applies from an older state again.
 //!
-//! What a server never had (it installed a snapshot) or no longer has (the cluster agreed to forget it) is a [`Gap`]. Readers never pass
-//! over one unaware.
+//! What a server never had (it installed a snapshot) or no longer has (the cluster agreed to forget
+//! it) is a [`Gap`]. Readers never pass over one unaware.
 
 mod gaps;
 
@@ -54,8 +55,11 @@ const FORGOTTEN_AT_ONCE: usize = 1000;
 /// Why events cannot be read.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EventsError {
-    /// What follows the cursor is not here: forgotten, or never received. Other servers or the archive may have it.
-    #[error("events up to {resume_after} are not kept on this server; read the present state, then follow from there")]
+    /// What follows the cursor is not here: forgotten, or never received. Other servers or the
+    /// archive may have it.
+    #[error(
+        "events up to {resume_after} are not kept on this server; read the present state, then follow from there"
+    )]
     Gone {
         /// The oldest event after the gap; `None` where none was appended since.
         first_kept: Option<EventSeq>,
@@ -90,7 +94,9 @@ struct Shared {
 
 impl Shared {
     fn family(&self, name: &str) -> Result<&ColumnFamily, StorageError> {
-        self.db.cf_handle(name).ok_or_else(|| StorageError::damaged(&self.path, format!("it has no column family {name}")))
+        self.db.cf_handle(name).ok_or_else(|| {
+            StorageError::damaged(&self.path, format!("it has no column family {name}"))
+        })
     }
 
     fn failed(&self, tried: &'static str) -> impl Fn(rocksdb::Error) -> StorageError + '_ {
@@ -106,11 +112,19 @@ impl Shared {
     }
 
     /// Changes the gaps together with what `batch` writes.
-    fn change_gaps(&self, mut batch: WriteBatch, change: impl FnOnce(&mut Gaps)) -> Result<(), StorageError> {
+    fn change_gaps(
+        &self,
+        mut batch: WriteBatch,
+        change: impl FnOnce(&mut Gaps),
+    ) -> Result<(), StorageError> {
         let mut gaps = self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
         let mut changed = gaps.clone();
         change(&mut changed);
-        batch.put_cf(self.family(META)?, GAPS, codec::encode(&changed).map_err(|error| self.unusable(error))?);
+        batch.put_cf(
+            self.family(META)?,
+            GAPS,
+            codec::encode(&changed).map_err(|error| self.unusable(error))?,
+        );
         self.write(batch)?;
         *gaps = changed;
         Ok(())
@@ -135,7 +149,10 @@ fn key_of_seq(seq: EventSeq) -> [u8; 12] {
 
 fn seq_of_key(key: &[u8]) -> Option<EventSeq> {
     let (index, ordinal) = key.split_at_checked(8)?;
-    Some(EventSeq { index: u64::from_be_bytes(index.try_into().ok()?), ordinal: u32::from_be_bytes(ordinal.try_into().ok()?) })
+    Some(EventSeq {
+        index: u64::from_be_bytes(index.try_into().ok()?),
+        ordinal: u32::from_be_bytes(ordinal.try_into().ok()?),
+    })
 }
 
 /// The first sequence number after `seq`.
@@ -147,7 +164,8 @@ fn next(seq: EventSeq) -> EventSeq {
 }
 
 impl EventStore {
-    /// Opens the database in `path`, and makes an empty one where there is none. Shows nothing until [`EventStore::show_up_to`].
+    /// Opens the database in `path`, and makes an empty one where there is none. Shows nothing
+    /// until [`EventStore::show_up_to`].
     ///
     /// # Errors
     /// When it is damaged, in use, or may not be written.
@@ -155,7 +173,11 @@ impl EventStore {
         files::create_dir(path)?;
         let mut options = rocks::options();
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        let db = DB::open_cf_descriptors(&options, path, rocks::families(&options, [BY_SEQ, BY_SUBJECT, AUDITED, META]));
+        let db = DB::open_cf_descriptors(
+            &options,
+            path,
+            rocks::families(&options, [BY_SEQ, BY_SUBJECT, AUDITED, META]),
+        );
         let db = db.map_err(|error| StorageError::rocks("open", path, error))?;
         let (gaps, visible) = (Mutex::default(), Mutex::default());
         let shared = Shared {
@@ -166,7 +188,9 @@ impl EventStore {
             forgotten: Mutex::default(),
             is_fetching: AtomicBool::new(false),
         };
-        if let Some(bytes) = shared.db.get_cf(shared.family(META)?, GAPS).map_err(shared.failed("read"))? {
+        if let Some(bytes) =
+            shared.db.get_cf(shared.family(META)?, GAPS).map_err(shared.failed("read"))?
+        {
             *shared.gaps.lock().unwrap_or_else(PoisonError::into_inner) =
                 codec::decode(&bytes).map_err(|error| shared.unusable(error))?;
         }
@@ -178,13 +202,18 @@ impl EventStore {
         Arc::strong_count(&self.shared)
     }
 
-    /// Writes `events`, in the page cache when this returns. Writing the same ones again changes nothing.
+    /// Writes `events`, in the page cache when this returns. Writing the same ones again changes
+    /// nothing.
     ///
     /// # Errors
     /// When they could not be written: the node must stop.
-    pub fn append<'e>(&self, events: impl IntoIterator<Item = &'e Event>) -> Result<(), StorageError> {
+    pub fn append<'e>(
+        &self,
+        events: impl IntoIterator<Item = &'e Event>,
+    ) -> Result<(), StorageError> {
         let shared = &*self.shared;
-        let (by_seq, by_subject, audited) = (shared.family(BY_SEQ)?, shared.family(BY_SUBJECT)?, shared.family(AUDITED)?);
+        let (by_seq, by_subject, audited) =
+            (shared.family(BY_SEQ)?, shared.family(BY_SUBJECT)?, shared.family(AUDITED)?);
         let events = events.into_iter();
         let mut batch = WriteBatch::with_capacity_bytes(EVENT_BYTES_USUAL * events.size_hint().0);
         for event in events {
@@ -240,7 +269,8 @@ impl EventStore {
         Ok(first.filter(|first| *first <= visible))
     }
 
-    /// The oldest events after `after`, at most `limit` and at most [`EVENTS_READ_MAX`]. Empty where nothing followed yet.
+    /// The oldest events after `after`, at most `limit` and at most [`EVENTS_READ_MAX`]. Empty
+    /// where nothing followed yet.
     ///
     /// # Errors
     /// [`EventsError::Gone`] where what follows `after` is not kept.
@@ -256,7 +286,11 @@ impl EventStore {
         if last <= after {
             return Ok(events);
         }
-        let found = shared.db.iterator_cf_opt(shared.family(BY_SEQ)?, options, IteratorMode::From(&from, Direction::Forward));
+        let found = shared.db.iterator_cf_opt(
+            shared.family(BY_SEQ)?,
+            options,
+            IteratorMode::From(&from, Direction::Forward),
+        );
         for item in found.take(limit.min(EVENTS_READ_MAX)) {
             let (_, value) = item.map_err(shared.failed("read"))?;
             events.push(self.decode(&value)?);
@@ -274,8 +308,9 @@ impl EventStore {
         Err(EventsError::Gone { first_kept: self.first_after(gap.up_to)?, resume_after: gap.up_to })
     }
 
-    /// The events about `subject` that this server has: at most `limit` (and [`EVENTS_READ_MAX`]), after `after` and oldest first, or
-    /// before `after` and newest first where `backwards` is set. Leaves out what stands in a gap.
+    /// The events about `subject` that this server has: at most `limit` (and [`EVENTS_READ_MAX`]),
+    /// after `after` and oldest first, or before `after` and newest first where `backwards` is set.
+    /// Leaves out what stands in a gap.
     ///
     /// # Errors
     /// When they cannot be read.
@@ -304,7 +339,8 @@ impl EventStore {
         self.indexed(BY_SUBJECT, prefix.len(), options, mode, limit)
     }
 
-    /// The oldest events after `after` that the audit lists, at most `limit` and at most [`EVENTS_READ_MAX`]. Leaves out what stands in a gap.
+    /// The oldest events after `after` that the audit lists, at most `limit` and at most
+    /// [`EVENTS_READ_MAX`]. Leaves out what stands in a gap.
     ///
     /// # Errors
     /// When they cannot be read.
@@ -319,14 +355,26 @@ impl EventStore {
         self.indexed(AUDITED, 0, options, IteratorMode::Start, limit)
     }
 
-    /// Up to `limit` events before `before`, newest first: all, or only those that the audit lists. Skips gaps.
+    /// Up to `limit` events before `before`, newest first: all, or only those that the audit lists.
+    /// Skips gaps.
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn newest(&self, before: EventSeq, only_audited: bool, limit: usize) -> Result<Vec<Event>, StorageError> {
+    pub fn newest(
+        &self,
+        before: EventSeq,
+        only_audited: bool,
+        limit: usize,
+    ) -> Result<Vec<Event>, StorageError> {
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(key_of_seq(before.min(next(self.last()))));
-        self.indexed(if only_audited { AUDITED } else { BY_SEQ }, 0, options, IteratorMode::End, limit)
+        self.indexed(
+            if only_audited { AUDITED } else { BY_SEQ },
+            0,
+            options,
+            IteratorMode::End,
+            limit,
+        )
     }
 
     /// A position from which on every event happened after `at`, at most one log entry too late.
@@ -339,7 +387,8 @@ impl EventStore {
         let (mut low, mut high) = (0, self.last().index + 1);
         while low < high {
             let middle = high - (high - low) / 2;
-            let is_later = self.newest(start_of(middle), false, 1)?.first().is_some_and(|event| event.at > at);
+            let is_later =
+                self.newest(start_of(middle), false, 1)?.first().is_some_and(|event| event.at > at);
             (low, high) = if is_later { (low, middle - 1) } else { (middle, high) };
         }
         // The events of the entry `low` may have different times.
@@ -357,12 +406,21 @@ impl EventStore {
     ) -> Result<Vec<Event>, StorageError> {
         let shared = &*self.shared;
         let mut events = Vec::new();
-        for item in shared.db.iterator_cf_opt(shared.family(index)?, options, mode).take(limit.min(EVENTS_READ_MAX)) {
+        for item in shared
+            .db
+            .iterator_cf_opt(shared.family(index)?, options, mode)
+            .take(limit.min(EVENTS_READ_MAX))
+        {
             let (key, _) = item.map_err(shared.failed("read"))?;
-            let seq = key.split_at_checked(prefix).map(|(_, seq)| shared.seq_of(seq)).transpose()?;
+            let seq =
+                key.split_at_checked(prefix).map(|(_, seq)| shared.seq_of(seq)).transpose()?;
             let seq = seq.ok_or_else(|| shared.unusable("a key of an index is cut short"))?;
             // Forgotten between the two reads.
-            let Some(value) = shared.db.get_cf(shared.family(BY_SEQ)?, key_of_seq(seq)).map_err(shared.failed("read"))? else {
+            let Some(value) = shared
+                .db
+                .get_cf(shared.family(BY_SEQ)?, key_of_seq(seq))
+                .map_err(shared.failed("read"))?
+            else {
                 continue;
             };
             events.push(self.decode(&value)?);
@@ -374,22 +432,30 @@ impl EventStore {
         codec::decode(value).map_err(|error| self.shared.unusable(error))
     }
 
-    /// Removes every event up to `last`, which a segment of the archive or another server keeps. Reading them is answered with
-    /// [`EventsError::Gone`] from the first moment. Forgetting again what is forgotten does nothing. Stops early where `go_on` says so;
-    /// what is left goes with the next call.
+    /// Removes every event up to `last`, which a segment of the archive or another server keeps.
+    /// Reading them is answered with [`EventsError::Gone`] from the first moment. Forgetting again
+    /// what is forgotten does nothing. Stops early where `go_on` says so; what is left goes with
+    /// the next call.
     ///
     /// # Errors
     /// When it cannot be written. Call it again: it goes on where it was.
-    pub fn forget_up_to(&self, last: EventSeq, go_on: impl Fn() -> bool) -> Result<(), StorageError> {
+    pub fn forget_up_to(
+        &self,
+        last: EventSeq,
+        go_on: impl Fn() -> bool,
+    ) -> Result<(), StorageError> {
         let shared = &*self.shared;
         *shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner) = last;
         // First the gap: a reader sees all of the rest, or that it is gone.
-        shared.change_gaps(WriteBatch::default(), |gaps| gaps.add(Gap { after: EventSeq::default(), up_to: last }))?;
+        shared.change_gaps(WriteBatch::default(), |gaps| {
+            gaps.add(Gap { after: EventSeq::default(), up_to: last })
+        })?;
         let end = key_of_seq(next(last));
         while go_on() {
             let mut options = ReadOptions::default();
             options.set_iterate_upper_bound(end);
-            let found = shared.db.iterator_cf_opt(shared.family(BY_SEQ)?, options, IteratorMode::Start);
+            let found =
+                shared.db.iterator_cf_opt(shared.family(BY_SEQ)?, options, IteratorMode::Start);
             let mut batch = WriteBatch::default();
             let mut newest = None;
             for item in found.take(FORGOTTEN_AT_ONCE) {
@@ -400,14 +466,19 @@ impl EventStore {
             }
             let Some(newest) = newest else { return Ok(()) };
             for family in [BY_SEQ, AUDITED] {
-                batch.delete_range_cf(shared.family(family)?, key_of_seq(EventSeq::default()), key_of_seq(next(newest)));
+                batch.delete_range_cf(
+                    shared.family(family)?,
+                    key_of_seq(EventSeq::default()),
+                    key_of_seq(next(newest)),
+                );
             }
             shared.write(batch)?;
         }
         Ok(())
     }
 
-    /// Notes that events up to `last` were never received: state came as a snapshot that goes further than what was written here.
+    /// Notes that events up to `last` were never received: state came as a snapshot that goes
+    /// further than what was written here.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -430,22 +501,26 @@ impl EventStore {
         self.shared.gaps().at(after).map(|gap| gap.up_to)
     }
 
-    /// The last event that was given to [`EventStore::forget_up_to`] since the database was opened; `0.0` before that.
+    /// The last event that was given to [`EventStore::forget_up_to`] since the database was opened;
+    /// `0.0` before that.
     pub fn forgotten(&self) -> EventSeq {
         *self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets whether readers of missing events are told to wait for them, instead of to go on without.
+    /// Sets whether readers of missing events are told to wait for them, instead of to go on
+    /// without.
     pub fn set_fetching(&self, is_fetching: bool) {
         self.shared.is_fetching.store(is_fetching, Ordering::Relaxed);
     }
 
     /// Whether some event after `after` is still to come from another server.
     pub fn is_fetching_after(&self, after: EventSeq) -> bool {
-        self.shared.is_fetching.load(Ordering::Relaxed) && self.missing().iter().any(|gap| gap.up_to > after)
+        self.shared.is_fetching.load(Ordering::Relaxed)
+            && self.missing().iter().any(|gap| gap.up_to > after)
     }
 
-    /// Writes `events`, which follow `after` without a hole, into a gap. Does nothing where some of them were forgotten meanwhile.
+    /// Writes `events`, which follow `after` without a hole, into a gap. Does nothing where some of
+    /// them were forgotten meanwhile.
     ///
     /// # Errors
     /// When they cannot be written.
@@ -453,16 +528,22 @@ impl EventStore {
         let forgotten = self.shared.forgotten.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(last) = events.last().filter(|_| *forgotten <= after) else { return Ok(()) };
         self.append(events)?;
-        self.shared.change_gaps(WriteBatch::default(), |gaps| gaps.remove(Gap { after, up_to: last.seq }))
+        self.shared
+            .change_gaps(WriteBatch::default(), |gaps| gaps.remove(Gap { after, up_to: last.seq }))
     }
 
-    /// Removes the events after `last`, those of one batch at most: their entries reached neither state nor the log, and never will.
+    /// Removes the events after `last`, those of one batch at most: their entries reached neither
+    /// state nor the log, and never will.
     ///
     /// # Errors
     /// When they cannot be read or removed.
     pub fn discard_after(&self, last: EventSeq) -> Result<(), StorageError> {
-        let (shared, from, mut batch) = (&*self.shared, key_of_seq(next(last)), WriteBatch::default());
-        for item in shared.db.iterator_cf(shared.family(BY_SEQ)?, IteratorMode::From(&from, Direction::Forward)) {
+        let (shared, from, mut batch) =
+            (&*self.shared, key_of_seq(next(last)), WriteBatch::default());
+        for item in shared
+            .db
+            .iterator_cf(shared.family(BY_SEQ)?, IteratorMode::From(&from, Direction::Forward))
+        {
             let (key, value) = item.map_err(shared.failed("read"))?;
             let event = self.decode(&value)?;
             batch.delete_cf(shared.family(BY_SUBJECT)?, subject_key(&event.subject, event.seq));

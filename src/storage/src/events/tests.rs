@@ -66,7 +66,11 @@ fn range_returns_what_follows_the_cursor_also_after_a_restart() {
     assert_eq!((before.first_kept().unwrap(), before.last()), (Some(seq(1, 0)), seq(3, 1)));
     drop(before);
     let again = store(&dir, 1..4);
-    assert_eq!(again.range(EventSeq::default(), 100).unwrap(), events(1..4), "written again, they are the same");
+    assert_eq!(
+        again.range(EventSeq::default(), 100).unwrap(),
+        events(1..4),
+        "written again, they are the same"
+    );
 }
 
 #[test]
@@ -85,7 +89,8 @@ fn event_is_hidden_until_state_shows_it() {
 fn events_of_people_are_found_among_those_of_machines_until_they_are_forgotten() {
     let dir = TempDir::new().unwrap();
     let mut mixed = events(1..9);
-    let of_machines = mixed.iter_mut().filter(|event| event.seq.index % 4 > 0 || event.seq.ordinal > 0);
+    let of_machines =
+        mixed.iter_mut().filter(|event| event.seq.index % 4 > 0 || event.seq.ordinal > 0);
     of_machines.for_each(|event| event.principal = Principal::system("reports"));
     let store = EventStore::open(dir.path()).unwrap();
     store.append(&mixed).unwrap();
@@ -103,12 +108,16 @@ fn by_subject_returns_only_that_subject_either_way() {
     let dir = TempDir::new().unwrap();
     let store = store(&dir, 1..10);
     let about = subject(2);
-    let expected: Vec<Event> = events(1..10).into_iter().filter(|event| event.subject == about).collect();
+    let expected: Vec<Event> =
+        events(1..10).into_iter().filter(|event| event.subject == about).collect();
     assert_eq!(store.by_subject(&about, None, false, 100).unwrap(), expected);
     assert_eq!(store.by_subject(&about, Some(expected[1].seq), false, 2).unwrap(), expected[2..4]);
     let newest_first: Vec<Event> = expected.iter().rev().cloned().collect();
     assert_eq!(store.by_subject(&about, None, true, 2).unwrap(), newest_first[..2]);
-    assert_eq!(store.by_subject(&about, Some(expected[2].seq), true, 9).unwrap(), [expected[1].clone(), expected[0].clone()]);
+    assert_eq!(
+        store.by_subject(&about, Some(expected[2].seq), true, 9).unwrap(),
+        [expected[1].clone(), expected[0].clone()]
+    );
 }
 
 #[test]
@@ -136,23 +145,33 @@ fn snapshot_leaves_a_gap_that_is_never_passed_over() {
     assert_eq!(store.last_written().unwrap(), seq(2, 1), "what was written is no gap");
     store.skip_to(seq(10, 1)).unwrap();
     store.show_up_to(seq(10, 1));
-    assert_eq!(seqs(&store.range(seq(1, 1), 9).unwrap()), [(2, 0), (2, 1)], "a read ends where the gap begins");
+    assert_eq!(
+        seqs(&store.range(seq(1, 1), 9).unwrap()),
+        [(2, 0), (2, 1)],
+        "a read ends where the gap begins"
+    );
     assert!(
         matches!(store.range(seq(2, 1), 9), Err(EventsError::Gone { first_kept: None, resume_after }) if resume_after == seq(10, 1))
     );
     assert_eq!(store.range(seq(10, 1), 9).unwrap(), []);
-    let later: Vec<Event> = events(1..13).into_iter().filter(|event| event.seq.index > 10).collect();
+    let later: Vec<Event> =
+        events(1..13).into_iter().filter(|event| event.seq.index > 10).collect();
     store.append(&later).unwrap();
     store.show_up_to(seq(12, 1));
-    assert!(matches!(store.range(seq(5, 0), 9), Err(EventsError::Gone { first_kept: Some(first), .. }) if first == seq(11, 0)));
+    assert!(
+        matches!(store.range(seq(5, 0), 9), Err(EventsError::Gone { first_kept: Some(first), .. }) if first == seq(11, 0))
+    );
     assert_eq!(store.range(seq(10, 1), 9).unwrap(), later);
     store.forget_up_to(seq(1, 0), || true).unwrap();
     assert_eq!(seqs(&store.range(seq(1, 0), 9).unwrap()), [(1, 1), (2, 0), (2, 1)]);
     store.forget_up_to(seq(4, 0), || true).unwrap();
-    assert!(matches!(store.range(seq(1, 0), 9), Err(EventsError::Gone { resume_after, .. }) if resume_after == seq(10, 1)));
+    assert!(
+        matches!(store.range(seq(1, 0), 9), Err(EventsError::Gone { resume_after, .. }) if resume_after == seq(10, 1))
+    );
 }
 
-/// Values as they are on disk, one a line. Add lines for new formats; never change one once a release wrote it.
+/// Values as they are on disk, one a line. Add lines for new formats; never change one once a
+/// release wrote it.
 const GOLDEN: &str = include_str!("golden.txt");
 
 #[test]
@@ -184,12 +203,18 @@ fn gap_is_filled_in_pieces_but_not_with_forgotten_events() {
     store.set_fetching(true);
     store.fill(seq(2, 1), &events(3..5)).unwrap();
     assert_eq!(store.range(seq(2, 1), 99).unwrap(), events(3..5));
-    assert!(matches!(store.range(seq(4, 1), 99), Err(EventsError::Fetching)) && store.is_fetching_after(seq(1, 0)));
+    assert!(
+        matches!(store.range(seq(4, 1), 99), Err(EventsError::Fetching))
+            && store.is_fetching_after(seq(1, 0))
+    );
 
     store.forget_up_to(seq(5, 1), || true).unwrap();
     store.fill(seq(4, 1), &events(5..10)).unwrap();
     assert_eq!(store.missing(), [Gap { after: seq(5, 1), up_to: seq(9, 1) }]);
     store.fill(seq(5, 1), &events(6..10)).unwrap();
     assert_eq!(store.range(seq(5, 1), 99).unwrap(), events(6..10));
-    assert!(matches!(store.range(seq(4, 1), 99), Err(EventsError::Gone { .. })) && !store.is_fetching_after(seq(1, 0)));
+    assert!(
+        matches!(store.range(seq(4, 1), 99), Err(EventsError::Gone { .. }))
+            && !store.is_fetching_after(seq(1, 0))
+    );
 }

@@ -1,4 +1,5 @@
-//! What the log holds, on disk and queued: shared by those who read and whoever writes. Knows nothing of threads.
+//! What the log holds, on disk and queued: shared by those who read and whoever writes. Knows
+//! nothing of threads.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +39,8 @@ pub enum Change {
     Vote(Vec<u8>),
     /// Removes the entries of this range from the end of the log.
     Truncate(Range<u64>),
-    /// Removes the entries of this range from the start of the log, and keeps the id of the last of them.
+    /// Removes the entries of this range from the start of the log, and keeps the id of the last of
+    /// them.
     Purge(Range<u64>, Vec<u8>),
 }
 
@@ -46,8 +48,8 @@ pub struct Shared {
     pub db: OpenDatabase<DB>,
     pub path: PathBuf,
     pub state: Mutex<State>,
-    /// Held by whoever writes, and taken before `state`. After a failed write or sync nothing is known about the disk, so nothing is
-    /// acknowledged any more.
+    /// Held by whoever writes, and taken before `state`. After a failed write or sync nothing is
+    /// known about the disk, so nothing is acknowledged any more.
     pub failed: Mutex<Option<StorageError>>,
     pub flushed: FlushedLog,
     #[cfg(feature = "testing")]
@@ -82,11 +84,15 @@ impl Shared {
     }
 
     pub fn family(&self, name: &str) -> Result<&ColumnFamily, StorageError> {
-        self.db.cf_handle(name).ok_or_else(|| StorageError::damaged(&self.path, format!("it has no column family {name}")))
+        self.db.cf_handle(name).ok_or_else(|| {
+            StorageError::damaged(&self.path, format!("it has no column family {name}"))
+        })
     }
 
     pub fn meta(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.db.get_cf(self.family(META)?, key).map_err(|error| StorageError::rocks("read", &self.path, error))
+        self.db
+            .get_cf(self.family(META)?, key)
+            .map_err(|error| StorageError::rocks("read", &self.path, error))
     }
 
     pub fn damaged(&self, cause: impl Into<String>) -> StorageError {
@@ -99,12 +105,19 @@ impl Shared {
     }
 
     /// Makes `entries` readable as the end of the log; the change that writes them.
-    pub fn appended(&self, state: &mut State, entries: Vec<(u64, Vec<u8>)>) -> Result<Change, StorageError> {
+    pub fn appended(
+        &self,
+        state: &mut State,
+        entries: Vec<(u64, Vec<u8>)>,
+    ) -> Result<Change, StorageError> {
         let mut next = state.next;
         let empty = state.first == state.next;
         for (position, (index, _)) in entries.iter().enumerate() {
             if *index != next && !(empty && position == 0 && *index >= next) {
-                return Err(self.damaged(format!("entry {index} would leave a hole after {}", next.saturating_sub(1))));
+                return Err(self.damaged(format!(
+                    "entry {index} would leave a hole after {}",
+                    next.saturating_sub(1)
+                )));
             }
             next = index + 1;
         }
@@ -112,17 +125,21 @@ impl Shared {
             state.first = *first;
         }
         state.next = next;
-        let entries: Vec<(u64, Arc<[u8]>)> = entries.into_iter().map(|(index, bytes)| (index, bytes.into())).collect();
+        let entries: Vec<(u64, Arc<[u8]>)> =
+            entries.into_iter().map(|(index, bytes)| (index, bytes.into())).collect();
         state.tail.extend(entries.iter().map(|(index, bytes)| (*index, Arc::clone(bytes))));
         Ok(Change::Append(entries))
     }
 
-    /// Reads every entry, so that damage and holes are found now; returns the range of the indexes held.
+    /// Reads every entry, so that damage and holes are found now; returns the range of the indexes
+    /// held.
     pub fn verify(&self, first: u64) -> Result<Range<u64>, StorageError> {
         let failed = |error| StorageError::rocks("read", &self.path, error);
-        rocks::verify(self.db.raw_iterator_cf_opt(self.family(META)?, rocks::once()), || true).map_err(failed)?;
+        rocks::verify(self.db.raw_iterator_cf_opt(self.family(META)?, rocks::once()), || true)
+            .map_err(failed)?;
         let mut iterator = self.db.raw_iterator_cf_opt(self.family(ENTRIES)?, rocks::once());
-        // From the purge point, never from the first key: nothing looks at the tombstones before it.
+        // From the purge point, never from the first key: nothing looks at the tombstones before
+        // it.
         iterator.seek(first.to_be_bytes());
         let mut held: Option<Range<u64>> = None;
         while let Some(key) = iterator.key() {
@@ -130,13 +147,17 @@ impl Shared {
             held = Some(match held {
                 None => index..index + 1,
                 Some(held) if held.end == index => held.start..index + 1,
-                Some(held) => return Err(self.damaged(format!("the log has no entry {}", held.end))),
+                Some(held) => {
+                    return Err(self.damaged(format!("the log has no entry {}", held.end)));
+                }
             });
             iterator.next();
         }
         iterator.status().map_err(failed)?;
         match held {
-            Some(held) if first > 0 && held.start != first => Err(self.damaged(format!("the log has no entry {first}"))),
+            Some(held) if first > 0 && held.start != first => {
+                Err(self.damaged(format!("the log has no entry {first}")))
+            }
             held => Ok(held.unwrap_or(first..first)),
         }
     }

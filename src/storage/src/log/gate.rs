@@ -1,4 +1,5 @@
-//! Lets a test hold back the log's writer, so that entries are replicated and not yet on disk, and kill it there. For tests only.
+//! Lets a test hold back the log's writer, so that entries are replicated and not yet on disk, and
+//! kill it there. For tests only.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 

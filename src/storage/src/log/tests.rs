@@ -34,7 +34,10 @@ async fn writer_has_the_priority_of_consensus() {
         niceness()
     });
     if raised.join().unwrap() != "-10" {
-        assert!(std::env::var_os("CI").is_none(), "in CI nothing is skipped: a priority cannot be raised");
+        assert!(
+            std::env::var_os("CI").is_none(),
+            "in CI nothing is skipped: a priority cannot be raised"
+        );
         return eprintln!("SKIPPED: this test needs the right to raise a priority");
     }
     let dir = TempDir::new().unwrap();
@@ -99,9 +102,12 @@ async fn callbacks_keep_the_order_of_the_queue() {
     let (answers, order) = std_mpsc::channel();
     for index in 0..500_u64 {
         let answers = answers.clone();
-        log.append(entries(index..index + 1), Box::new(move |result| answers.send((index, result.is_ok())).unwrap()))
-            .await
-            .unwrap();
+        log.append(
+            entries(index..index + 1),
+            Box::new(move |result| answers.send((index, result.is_ok())).unwrap()),
+        )
+        .await
+        .unwrap();
         assert_eq!(log.read(index..index + 1, 1).unwrap().len(), 1, "readable at once");
     }
     for index in 0..500 {
@@ -113,7 +119,10 @@ async fn callbacks_keep_the_order_of_the_queue() {
 /// The write-ahead log that holds the entries.
 fn newest(dir: &Path, extension: &str) -> PathBuf {
     let files = files::entries(dir).unwrap();
-    files.into_iter().rfind(|path| path.extension().is_some_and(|found| found == extension)).unwrap()
+    files
+        .into_iter()
+        .rfind(|path| path.extension().is_some_and(|found| found == extension))
+        .unwrap()
 }
 
 #[tokio::test]
@@ -132,11 +141,16 @@ async fn flipped_byte_in_the_log_is_refused_by_file_name() {
         fs::write(&path, bad).unwrap();
         let error = RaftLog::open(dir.path()).err().unwrap();
         assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
-        let (folder, file) = (dir.path().to_str().unwrap(), path.file_name().unwrap().to_str().unwrap());
+        let (folder, file) =
+            (dir.path().to_str().unwrap(), path.file_name().unwrap().to_str().unwrap());
         assert!(error.to_string().contains(folder) && error.to_string().contains(file), "{error}");
         fs::write(&path, &good).unwrap();
     }
-    assert_eq!(first_bytes(&RaftLog::open(dir.path()).unwrap()).len(), 20, "refusing repaired nothing");
+    assert_eq!(
+        first_bytes(&RaftLog::open(dir.path()).unwrap()).len(),
+        20,
+        "refusing repaired nothing"
+    );
 }
 
 #[tokio::test]
@@ -161,11 +175,16 @@ async fn damaged_table_file_of_the_log_is_refused_by_name() {
     drop(log);
     let path = newest(dir.path(), "sst");
     let good = fs::read(&path).unwrap();
-    let flipped: Vec<u8> = good.iter().enumerate().map(|(n, byte)| byte ^ u8::from(n == 30)).collect();
+    let flipped: Vec<u8> =
+        good.iter().enumerate().map(|(n, byte)| byte ^ u8::from(n == 30)).collect();
     for bad in [&flipped[..], &good[..good.len() / 2]] {
         fs::write(&path, bad).unwrap();
         let error = RaftLog::open(dir.path()).err().unwrap().to_string();
-        assert!(error.contains(path.file_name().unwrap().to_str().unwrap()) && error.contains("damaged"), "{error}");
+        assert!(
+            error.contains(path.file_name().unwrap().to_str().unwrap())
+                && error.contains("damaged"),
+            "{error}"
+        );
     }
     fs::write(&path, good).unwrap();
     assert_eq!(first_bytes(&RaftLog::open(dir.path()).unwrap()).len(), 50);

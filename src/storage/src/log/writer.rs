@@ -1,4 +1,5 @@
-//! Writes changes of the log, syncs them, and answers whoever waits. Knows nothing of where they are queued.
+//! Writes changes of the log, syncs them, and answers whoever waits. Knows nothing of where they
+//! are queued.
 
 use std::sync::{Arc, PoisonError};
 
@@ -8,7 +9,8 @@ use tokio::sync::mpsc;
 use super::contents::{Change, ENTRIES, META, PURGED, Shared, VOTE};
 use crate::StorageError;
 
-/// Bytes at which a group is written, so that the first change in it does not wait for a huge write.
+/// Bytes at which a group is written, so that the first change in it does not wait for a huge
+/// write.
 const GROUP_BYTES: usize = 4 << 20;
 
 /// Called once a change is on disk, or failed to get there. Must not block.
@@ -62,7 +64,9 @@ fn sync(shared: &Shared, group: &[Request]) -> Result<(), StorageError> {
     for request in group {
         match &request.change {
             Change::Append(appended) => {
-                appended.iter().for_each(|(index, bytes)| batch.put_cf(entries, index.to_be_bytes(), bytes));
+                appended
+                    .iter()
+                    .for_each(|(index, bytes)| batch.put_cf(entries, index.to_be_bytes(), bytes));
             }
             Change::Vote(vote) => batch.put_cf(meta, VOTE, vote),
             Change::Truncate(removed) => {
@@ -70,7 +74,11 @@ fn sync(shared: &Shared, group: &[Request]) -> Result<(), StorageError> {
             }
             Change::Purge(removed, id) => {
                 if !removed.is_empty() {
-                    batch.delete_range_cf(entries, removed.start.to_be_bytes(), removed.end.to_be_bytes());
+                    batch.delete_range_cf(
+                        entries,
+                        removed.start.to_be_bytes(),
+                        removed.end.to_be_bytes(),
+                    );
                 }
                 batch.put_cf(meta, PURGED, [&removed.end.to_be_bytes(), id.as_slice()].concat());
             }
@@ -80,7 +88,10 @@ fn sync(shared: &Shared, group: &[Request]) -> Result<(), StorageError> {
     synced.set_sync(true);
     swell_system::crash::delay("storage::log_delay_ms");
     swell_system::crash::point("storage::before_log_sync");
-    shared.db.write_opt(batch, &synced).map_err(|error| StorageError::rocks("write", &shared.path, error))?;
+    shared
+        .db
+        .write_opt(batch, &synced)
+        .map_err(|error| StorageError::rocks("write", &shared.path, error))?;
     swell_system::crash::point("storage::after_log_sync");
 
     let mut end = shared.flushed.end();

@@ -11,7 +11,10 @@ use swell_model::{
     apply::{apply, testing::World},
     build::{Cause, Resources},
     cluster::{Cluster, IdempotencyKeyByTime},
-    command::{Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction, PipelineAction, RepositoryAction},
+    command::{
+        Action, BuildAction, ClusterAction, Command, EnvironmentAction, FleetAction,
+        PipelineAction, RepositoryAction,
+    },
     event::{EventSeq, Subject},
     fleet::PolicyLimits,
     ids::PipelineName,
@@ -53,15 +56,24 @@ fn view_stays_as_it_was_and_reopened_store_has_everything() {
     assert_eq!((state.view().applied(), state.current().applied()), (0, None));
     put(&state, 3, "one");
     let before = state.view();
-    assert!(std::ptr::eq(before.snapshot().1, state.view().snapshot().1), "views between two writes share their snapshot");
+    assert!(
+        std::ptr::eq(before.snapshot().1, state.view().snapshot().1),
+        "views between two writes share their snapshot"
+    );
     put(&state, 5, "two");
     assert_eq!((before.applied(), names(&before)), (3, vec!["one".to_owned()]));
-    assert_eq!((state.view().applied(), names(&state.view())), (5, vec!["one".to_owned(), "two".to_owned()]));
+    assert_eq!(
+        (state.view().applied(), names(&state.view())),
+        (5, vec!["one".to_owned(), "two".to_owned()])
+    );
     drop((before, state));
 
     let state = StateStore::open(dir.path()).unwrap();
     assert_eq!(names(&state.view()), ["one", "two"]);
-    assert_eq!(state.current().applied(), Some(Applied { index: 5, log_flushed: None, details: vec![5] }));
+    assert_eq!(
+        state.current().applied(),
+        Some(Applied { index: 5, log_flushed: None, details: vec![5] })
+    );
 }
 
 #[test]
@@ -92,7 +104,8 @@ fn rejected_command_and_dropped_transaction_leave_nothing() {
     assert_eq!(state.view().applied(), 2);
 }
 
-/// What is refused while it is applied is in the log already: a failure of the tables would stop every server, at every start.
+/// What is refused while it is applied is in the log already: a failure of the tables would stop
+/// every server, at every start.
 #[test]
 fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables() {
     let dir = TempDir::new().unwrap();
@@ -113,7 +126,8 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
             Err(RuleError::Tables(error)) => panic!("{command:?}: {error}"),
         }
     };
-    let (shop, commit): (PipelineName, CommitId) = ("shop".parse().unwrap(), "1".repeat(40).parse().unwrap());
+    let (shop, commit): (PipelineName, CommitId) =
+        ("shop".parse().unwrap(), "1".repeat(40).parse().unwrap());
     for text in ["main", "", "a\0b", "\0", "a\u{1}", "ä\u{ff}", &"x".repeat(100_000)] {
         let text = || text.to_owned();
         let actions: Vec<Action> = vec![
@@ -135,10 +149,16 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
                 resources: Resources::default(),
             }
             .into(),
-            RepositoryAction::Create { name: "site".parse().unwrap(), default_branch: text() }.into(),
+            RepositoryAction::Create { name: "site".parse().unwrap(), default_branch: text() }
+                .into(),
             RepositoryAction::Push {
                 repository: "site".parse().unwrap(),
-                updates: vec![RefUpdate { name: text(), old: None, new: Some(commit.clone()), is_forced: false }],
+                updates: vec![RefUpdate {
+                    name: text(),
+                    old: None,
+                    new: Some(commit.clone()),
+                    is_forced: false,
+                }],
                 bundle: None,
             }
             .into(),
@@ -150,7 +170,11 @@ fn command_with_any_text_is_carried_out_or_rejected_and_never_fails_the_tables()
             .into(),
             EnvironmentAction::Freeze { name: "production".parse().unwrap(), why: text() }.into(),
             FleetAction::Cordon { name: "web-1".parse().unwrap(), why: text() }.into(),
-            ClusterAction::RecordActorFailure { subject: Subject::Pipeline(shop.clone()), why: Some(text()) }.into(),
+            ClusterAction::RecordActorFailure {
+                subject: Subject::Pipeline(shop.clone()),
+                why: Some(text()),
+            }
+            .into(),
         ];
         for action in actions {
             let mut command = world.command(action);
@@ -178,13 +202,20 @@ fn installed_snapshot_replaces_state_while_readers_keep_the_old_one() {
     assert_eq!(names(&reader), ["ours"], "who reads the former state still does");
     assert_eq!(fs::read_dir(&ours).unwrap().count(), 2);
     drop(reader);
-    assert_eq!(fs::read_dir(&ours).unwrap().count(), 1, "the former state goes with its last reader");
+    assert_eq!(
+        fs::read_dir(&ours).unwrap().count(),
+        1,
+        "the former state goes with its last reader"
+    );
     put(&state, 10, "more");
     drop(state);
     // As a crash between copying and renaming leaves it.
     fs::create_dir(ours.join("coming-3")).unwrap();
     let state = StateStore::open(&ours).unwrap();
-    assert_eq!((names(&state.view()), state.view().applied()), (vec!["more".to_owned(), "theirs".to_owned()], 10));
+    assert_eq!(
+        (names(&state.view()), state.view().applied()),
+        (vec!["more".to_owned(), "theirs".to_owned()], 10)
+    );
     assert_eq!(fs::read_dir(&ours).unwrap().count(), 1);
 }
 
@@ -228,16 +259,22 @@ fn damaged_table_file_is_refused_by_name() {
     for index in 1..200 {
         put(&state, index, &format!("r{index}"));
     }
-    state.current().rocks().flush_cf(state.current().family(Table::Repositories.name()).unwrap()).unwrap();
+    state
+        .current()
+        .rocks()
+        .flush_cf(state.current().family(Table::Repositories.name()).unwrap())
+        .unwrap();
     let path = state.current().path().to_owned();
     drop(state);
     let tables = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
-    for table in tables.filter(|path| path.extension().is_some_and(|extension| extension == "sst")) {
+    for table in tables.filter(|path| path.extension().is_some_and(|extension| extension == "sst"))
+    {
         let good = fs::read(&table).unwrap();
         let mut bad = good.clone();
         bad[20] ^= 1;
         fs::write(&table, &bad).unwrap();
-        let flipped = StateStore::open(dir.path()).and_then(|state| state.current().verify(|| true));
+        let flipped =
+            StateStore::open(dir.path()).and_then(|state| state.current().verify(|| true));
         let flipped = flipped.unwrap_err().to_string();
         fs::write(&table, &good[..good.len() / 2]).unwrap();
         let cut = StateStore::open(dir.path()).err().unwrap().to_string();
@@ -266,7 +303,10 @@ fn scan_of_a_queue_does_not_skip_everything_that_ever_left_it() {
         rocksdb::perf::set_perf_stats(rocksdb::PerfStatsLevel::EnableCount);
         let mut counters = rocksdb::PerfContext::default();
         counters.reset();
-        assert_eq!(db.transaction().scan::<IdempotencyKeyByTime>(&Scan::all(), 1).unwrap(), [record(next, 1)]);
+        assert_eq!(
+            db.transaction().scan::<IdempotencyKeyByTime>(&Scan::all(), 1).unwrap(),
+            [record(next, 1)]
+        );
         counters.metric(rocksdb::PerfMetric::InternalDeleteSkippedCount)
     };
     let many = 2 * TOMBSTONES_MAX as u64;
@@ -310,9 +350,14 @@ fn scans() -> Vec<Scan> {
     let mut scans = Vec::new();
     for prefix in [Key::all(), key(1_u64), key(3_u64), record(1, 1).key(), key(9_u64)] {
         let scan = Scan::prefix(prefix);
-        for after in
-            [None, Some(record(1, 1).key()), Some(key(1_u64)), Some(key(2_u64)), Some(record(3, 3).key()), Some(Key::all())]
-        {
+        for after in [
+            None,
+            Some(record(1, 1).key()),
+            Some(key(1_u64)),
+            Some(key(2_u64)),
+            Some(record(3, 3).key()),
+            Some(Key::all()),
+        ] {
             let scan = Scan { after, ..scan.clone() };
             scans.extend([scan.clone(), scan.backwards()]);
         }
@@ -330,7 +375,10 @@ fn assert_same(memory: &MemoryTables, rocks: &impl ReadTables) -> Result<(), Tes
     }
     for (at, name) in (0..4).flat_map(|at| (0..4).map(move |name| (at, name))) {
         let key = record(at, name).key();
-        prop_assert_eq!(memory.get::<IdempotencyKeyByTime>(&key).unwrap(), rocks.get::<IdempotencyKeyByTime>(&key).unwrap());
+        prop_assert_eq!(
+            memory.get::<IdempotencyKeyByTime>(&key).unwrap(),
+            rocks.get::<IdempotencyKeyByTime>(&key).unwrap()
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Certificates from pebble, which really asks a gateway, and a gateway that restarts behind its socket.
+//! Certificates from pebble, which really asks a gateway, and a gateway that restarts behind its
+//! socket.
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -42,12 +43,19 @@ impl Authority {
                 .unwrap()
         };
         let processes = [
-            format!("pebble-challtestsrv -dns01={dns} -management={dns_management} -http01= -https01= -tlsalpn01= -defaultIPv6="),
-            format!("PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble -config pebble.json -dnsserver {dns}"),
+            format!(
+                "pebble-challtestsrv -dns01={dns} -management={dns_management} -http01= -https01= -tlsalpn01= -defaultIPv6="
+            ),
+            format!(
+                "PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble -config pebble.json -dnsserver {dns}"
+            ),
         ];
-        let authority = Self { processes: processes.map(start), directory, management, dns_management };
+        let authority =
+            Self { processes: processes.map(start), directory, management, dns_management };
         shop.client.wait_until("pebble listens", |_| {
-            [directory, management, dns_management].iter().all(|port| TcpStream::connect(port).is_ok())
+            [directory, management, dns_management]
+                .iter()
+                .all(|port| TcpStream::connect(port).is_ok())
         });
         authority
     }
@@ -64,25 +72,40 @@ impl Authority {
 
 impl Drop for Authority {
     fn drop(&mut self) {
-        self.processes.iter_mut().for_each(|process| _ = process.kill().and_then(|()| process.wait()));
+        self.processes
+            .iter_mut()
+            .for_each(|process| _ = process.kill().and_then(|()| process.wait()));
     }
 }
 
 /// Makes a request over a new connection, verified by `root`. Returns the certificate.
 fn visit(root: &str, gateway: SocketAddr) -> reqwest::Result<Vec<u8>> {
     let client = reqwest::Client::builder().no_proxy().tls_info(true).resolve(NAME, gateway);
-    let client = client.tls_certs_only([reqwest::Certificate::from_pem(root.as_bytes())?]).build()?;
+    let client =
+        client.tls_certs_only([reqwest::Certificate::from_pem(root.as_bytes())?]).build()?;
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let answer = client.get(format!("https://{NAME}:{}/up", gateway.port())).send().await?.error_for_status()?;
+        let answer = client
+            .get(format!("https://{NAME}:{}/up", gateway.port()))
+            .send()
+            .await?
+            .error_for_status()?;
         assert_eq!(answer.version(), reqwest::Version::HTTP_2);
-        Ok(answer.extensions().get::<reqwest::tls::TlsInfo>().unwrap().peer_certificate().unwrap().to_vec())
+        Ok(answer
+            .extensions()
+            .get::<reqwest::tls::TlsInfo>()
+            .unwrap()
+            .peer_certificate()
+            .unwrap()
+            .to_vec())
     })
 }
 
 fn serving_shop(setup: Setup) -> (Servers, Shop) {
     let servers = Servers::start(Setup { agents: 1, gateway: true, ..setup });
     let shop = Shop::create(&servers.at(1));
-    shop.assert_deployed(&shop.deploy(&format!("[service.web]\ncommand = ['python3', 'app.py']\n{QUICK}")));
+    shop.assert_deployed(
+        &shop.deploy(&format!("[service.web]\ncommand = ['python3', 'app.py']\n{QUICK}")),
+    );
     (servers, shop)
 }
 
@@ -96,26 +119,42 @@ fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() 
     let at = |gateway: u8, port: u16| SocketAddr::from(([127, 0, 0, gateway], port));
     client.ok(&["env", "create", "staging"]);
     // The third does not serve the host, and the fourth is of another environment.
-    for (number, host, environment) in
-        [(2, NAME, "production"), (3, NAME, "production"), (4, "other.test", "production"), (5, NAME, "staging")]
-    {
+    for (number, host, environment) in [
+        (2, NAME, "production"),
+        (3, NAME, "production"),
+        (4, "other.test", "production"),
+        (5, NAME, "staging"),
+    ] {
         let line = format!(
             "gateway --admin=127.0.0.1:0 --listen={} --https={} --host={host}=shop/{environment}/web",
             at(number, http),
             at(number, https)
         );
-        servers.add_machine(&format!("gateway-{number}"), &Vec::from_iter(line.split(' ')), &["--env", environment], None);
+        servers.add_machine(
+            &format!("gateway-{number}"),
+            &Vec::from_iter(line.split(' ')),
+            &["--env", environment],
+            None,
+        );
     }
     let authority = Authority::start(&shop, http);
-    let root = shop.sh(&format!("curl -sfk --noproxy '*' https://{}/roots/0", authority.management));
-    let add =
-        format!("cert add {NAME} --env production --authority https://{}/dir --authority-ca pebble.pem", authority.directory);
+    let root =
+        shop.sh(&format!("curl -sfk --noproxy '*' https://{}/roots/0", authority.management));
+    let add = format!(
+        "cert add {NAME} --env production --authority https://{}/dir --authority-ca pebble.pem",
+        authority.directory
+    );
     let add = Vec::from_iter(add.split(' '));
 
     authority.point_to(&shop, at(5, http));
     let refused = text(&client.swell(&add).stderr);
-    assert!(refused.contains("could not validate the host") && refused.contains("must lead to port 80"), "{refused}");
-    assert!(text(&client.swell(&["doctor"]).stdout).contains("the order for shop.example.test failed"));
+    assert!(
+        refused.contains("could not validate the host") && refused.contains("must lead to port 80"),
+        "{refused}"
+    );
+    assert!(
+        text(&client.swell(&["doctor"]).stdout).contains("the order for shop.example.test failed")
+    );
     authority.point_to(&shop, at(2, http));
     assert!(client.ok(&add).contains("valid"));
     let served = || [2, 3].map(|gateway| visit(&root, at(gateway, https)).ok());
@@ -130,11 +169,16 @@ fn two_gateways_serve_one_certificate_through_its_renewal_and_without_servers() 
         scope.spawn(|| {
             let ended = ended;
             while ended.try_recv() == Err(mpsc::TryRecvError::Empty) {
-                [2, 3].into_iter().for_each(|gateway| drop(visit(&root, at(gateway, https)).unwrap()));
+                [2, 3]
+                    .into_iter()
+                    .for_each(|gateway| drop(visit(&root, at(gateway, https)).unwrap()));
             }
         });
         let _keep_going = keep_going;
-        client.wait_until("both have the renewed one", |_| matches!(served(), [one, other] if one == other && one != first));
+        client.wait_until(
+            "both have the renewed one",
+            |_| matches!(served(), [one, other] if one == other && one != first),
+        );
     });
     assert_eq!(servers.log("pebble").matches("Issued certificate serial").count(), 2);
 
@@ -155,13 +199,23 @@ fn gateway_restarts_behind_its_socket_without_a_failed_request() {
     }
     let (servers, _shop) = serving_shop(Setup { servers: 1, ..Setup::default() });
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, descriptor, token) =
-        (socket.local_addr().unwrap(), socket.as_raw_fd(), servers.join_token(&["--role=gateway", "--all-envs"]));
-    let mut command =
-        servers.command("edge", &["gateway", "--config=/dev/null", "--all-envs", "--admin=127.0.0.1:0", "--join", &token]);
+    let (address, descriptor, token) = (
+        socket.local_addr().unwrap(),
+        socket.as_raw_fd(),
+        servers.join_token(&["--role=gateway", "--all-envs"]),
+    );
+    let mut command = servers.command(
+        "edge",
+        &["gateway", "--config=/dev/null", "--all-envs", "--admin=127.0.0.1:0", "--join", &token],
+    );
     command.arg(format!("--listen={address}")).env("LISTEN_FDS", "1").stdin(Stdio::null());
-    // SAFETY: dup2 is a plain system call. The copy is the first descriptor that a service manager passes, and stays open.
-    unsafe { command.pre_exec(move || Ok(nix::errno::Errno::result(nix::libc::dup2(descriptor, 3)).map(drop)?)) };
+    // SAFETY: dup2 is a plain system call. The copy is the first descriptor that a service manager
+    // passes, and stays open.
+    unsafe {
+        command.pre_exec(move || {
+            Ok(nix::errno::Errno::result(nix::libc::dup2(descriptor, 3)).map(drop)?)
+        })
+    };
     servers.spawn("edge", command);
     servers.wait_until("it routes", |_| matches!(ask(address, HOST, "/"), Ok((200, _))));
     let users = Traffic::start(address, HOST, 4);

@@ -5,7 +5,8 @@ use nix::sched::{CloneFlags, unshare};
 use super::*;
 use crate::harness::mount;
 
-/// Makes the layout `oci` with the tag `python`. Its Python is in a place where this machine has none.
+/// Makes the layout `oci` with the tag `python`. Its Python is in a place where this machine has
+/// none.
 const PYTHON_IMAGE: &str = r#"
     mkdir -p root/usr/local/bin root/usr/local/lib root/etc root/home/app root/bin
     cp -L /usr/bin/python3 root/usr/local/bin; cp -L /bin/sh /bin/chown root/bin
@@ -17,7 +18,8 @@ const PYTHON_IMAGE: &str = r#"
     umoci config --image oci:python --config.env PATH=/usr/local/bin:/bin --config.env PYTHONHOME=/usr/local"#;
 
 impl Shop {
-    /// Imports the Python image with the files of `more` as a further layer, and with `flags` of `umoci config`.
+    /// Imports the Python image with the files of `more` as a further layer, and with `flags` of
+    /// `umoci config`.
     fn import(&self, name: &str, flags: &str) {
         self.sh(&format!(
             "rm -rf next; cp -r oci next; umoci insert --image next:python more /; umoci config --image next:python {flags}; umoci gc --layout next"
@@ -65,7 +67,8 @@ fn ready_image_is_deployed_with_a_canary_and_rolled_back() {
     shop.push(repo.write("README", "two"));
     assert_eq!(shop.get("/file/version"), "two");
     let spread = dev.get("/v1/rollouts/r3/spread");
-    let fetched: u64 = ["server_bytes", "peer_bytes"].map(|source| spread[source].as_u64().unwrap()).iter().sum();
+    let fetched: u64 =
+        ["server_bytes", "peer_bytes"].map(|source| spread[source].as_u64().unwrap()).iter().sum();
     assert!((1..100_000).contains(&fetched), "only the small layer is new: {spread}");
 
     dev.ok(&["image", "rm", "shop:latest"]);
@@ -75,9 +78,14 @@ fn ready_image_is_deployed_with_a_canary_and_rolled_back() {
 
     repo.write("README", "three").commit("without an image");
     repo.push(&dev, "shop");
-    assert_eq!(dev.ended_build(&dev.newest_build("shop", 2))["failure"], "the cluster has no image `shop:latest`");
+    assert_eq!(
+        dev.ended_build(&dev.newest_build("shop", 2))["failure"],
+        "the cluster has no image `shop:latest`"
+    );
     dev.ok(&["undeploy", "shop", "--env=production", "--yes"]);
-    dev.wait_until("the layers are gone", |dev| fs::read_dir(dev.data().join("agents/web-1/layers")).unwrap().count() == 0);
+    dev.wait_until("the layers are gone", |dev| {
+        fs::read_dir(dev.data().join("agents/web-1/layers")).unwrap().count() == 0
+    });
 }
 
 #[test]
@@ -90,12 +98,19 @@ fn artifact_runs_in_an_image_on_a_target_without_python_and_hostile_images_stay_
     // Only this thread, and the cluster that it starts, lose their Python.
     unshare(CloneFlags::CLONE_NEWNS).unwrap();
     mount(&["--make-rprivate", "/"]);
-    mount(&["--bind", "/dev/null", &fs::canonicalize("/usr/bin/python3").unwrap().to_string_lossy()]);
+    mount(&[
+        "--bind",
+        "/dev/null",
+        &fs::canonicalize("/usr/bin/python3").unwrap().to_string_lossy(),
+    ]);
     dev.resume();
     let deploy = |lines: &str| {
-        shop.deploy(&format!("[service.web]\nimage = 'python'\n{lines}\n{QUICK}\n[deploy.production]\nbake = '0s'"))
+        shop.deploy(&format!(
+            "[service.web]\nimage = 'python'\n{lines}\n{QUICK}\n[deploy.production]\nbake = '0s'"
+        ))
     };
-    // Each of these links would lead root to this machine's files, if /proc were there when it prepares the instance's root.
+    // Each of these links would lead root to this machine's files, if /proc were there when it
+    // prepares the instance's root.
     let outside = dev.folder.path().join("outside");
     shop.sh(&format!("mkdir outside more/etc more/var; for link in etc/group etc/resolv.conf var/lib run out; do ln -s /proc/1/root{} more/$link; done", outside.display()));
     shop.import("python", "--config.exposedports 80/tcp");
@@ -104,7 +119,10 @@ fn artifact_runs_in_an_image_on_a_target_without_python_and_hostile_images_stay_
     assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
 
     for (lines, message) in [
-        ("command = ['python3', '-m', 'http.server', '80']", "the image's own port 80 needs `ports = { http = 80 }`"),
+        (
+            "command = ['python3', '-m', 'http.server', '80']",
+            "the image's own port 80 needs `ports = { http = 80 }`",
+        ),
         ("command = ['chown', '7', '/srv']", "the image seems to need root"),
         ("", "the image of service web has no entry point"),
     ] {

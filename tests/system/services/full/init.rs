@@ -1,15 +1,23 @@
-//! `swell init`, a commit and a push, and a project is served. No line is edited. The packages come from this machine's registries.
+//! `swell init`, a commit and a push, and a project is served. No line is edited. The packages come
+//! from this machine's registries.
 
 use super::*;
 use crate::harness::{copy, example};
 
-/// Serves the project that `make` puts into its repository, and asserts that `path` has `content`. Returns what `swell init` said.
-fn assert_served(make: impl FnOnce(&Shop, &Repo), path: &str, content: &str) -> Option<(Dev, String)> {
+/// Serves the project that `make` puts into its repository, and asserts that `path` has `content`.
+/// Returns what `swell init` said.
+fn assert_served(
+    make: impl FnOnce(&Shop, &Repo),
+    path: &str,
+    content: &str,
+) -> Option<(Dev, String)> {
     let dev = isolation_is_here().then(|| Dev::start(1))?;
     let shop = Shop::create(&dev);
     let repo = shop.repo(&[]);
     make(&shop, &repo);
-    let said = text(&dev.command().args(["init", "--force"]).current_dir(&repo.path).output().unwrap().stdout);
+    let said = text(
+        &dev.command().args(["init", "--force"]).current_dir(&repo.path).output().unwrap().stdout,
+    );
     println!("{said}");
     assert!(said.matches("check line").count() <= 1, "{said}");
     shop.push(&repo);
@@ -19,7 +27,9 @@ fn assert_served(make: impl FnOnce(&Shop, &Repo), path: &str, content: &str) -> 
 
 #[test]
 fn django_is_served_and_its_early_answers_arrive() {
-    let Some((dev, said)) = assert_served(|_, repo| copy(&example("django"), &repo.path), "/", "Hello from Django") else {
+    let Some((dev, said)) =
+        assert_served(|_, repo| copy(&example("django"), &repo.path), "/", "Hello from Django")
+    else {
         return;
     };
     assert!(said.contains("add the host name that your users will type"), "{said}");
@@ -41,16 +51,21 @@ fn django_is_served_and_its_early_answers_arrive() {
             expect,
             "-H",
         ]);
-        let output =
-            curl.arg(format!("Host: {HOST}")).arg(format!("http://{}/", dev.gateway)).current_dir(dev.folder.path()).output();
+        let output = curl
+            .arg(format!("Host: {HOST}"))
+            .arg(format!("http://{}/", dev.gateway))
+            .current_dir(dev.folder.path())
+            .output();
         assert_eq!(text(&output.unwrap().stdout), "403", "{expect}");
     }
 }
 
 #[test]
 fn app_of_the_express_generator_is_served() {
-    let generate =
-        |shop: &Shop, _: &Repo| _ = shop.sh("npx --yes express-generator@4 --force --git --view=ejs shop; cd shop; npm install");
+    let generate = |shop: &Shop, _: &Repo| {
+        _ = shop
+            .sh("npx --yes express-generator@4 --force --git --view=ejs shop; cd shop; npm install")
+    };
     assert_served(generate, "/", "Welcome to Express");
 }
 
@@ -62,7 +77,11 @@ fn node_example_is_served() {
 #[test]
 fn fastapi_is_served() {
     let app = "from fastapi import FastAPI\napp = FastAPI()\n@app.get('/items')\ndef items():\n    return ['tea']\n";
-    assert_served(|_, repo| _ = repo.write("requirements.txt", "fastapi\n").write("app/main.py", app), "/items", "tea");
+    assert_served(
+        |_, repo| _ = repo.write("requirements.txt", "fastapi\n").write("app/main.py", app),
+        "/items",
+        "tea",
+    );
 }
 
 #[test]
@@ -70,5 +89,9 @@ fn go_module_is_served() {
     let main = "package main\nimport (\"net/http\"; \"os\")\nfunc main() {\n\
                 http.HandleFunc(\"/\", func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte(\"gopher\")) })\n\
                 http.ListenAndServe(\":\"+os.Getenv(\"PORT\"), nil)\n}\n";
-    assert_served(|_, repo| _ = repo.write("go.mod", "module shop\ngo 1.19\n").write("main.go", main), "/", "gopher");
+    assert_served(
+        |_, repo| _ = repo.write("go.mod", "module shop\ngo 1.19\n").write("main.go", main),
+        "/",
+        "gopher",
+    );
 }

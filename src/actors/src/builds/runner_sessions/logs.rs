@@ -1,5 +1,6 @@
-//! Live logs through the session of one runner. A reader asks for a batch when it has passed on the last one, so the server holds one
-//! batch for each reader, and nothing of a log that nobody follows. Knows nothing of the connection.
+//! Live logs through the session of one runner. A reader asks for a batch when it has passed on the
+//! last one, so the server holds one batch for each reader, and nothing of a log that nobody
+//! follows. Knows nothing of the connection.
 
 use std::{
     collections::HashMap,
@@ -34,7 +35,8 @@ struct Readers {
 }
 
 impl LogRelay {
-    /// Makes a relay and the requests that the session is to send. All logs end when those are dropped.
+    /// Makes a relay and the requests that the session is to send. All logs end when those are
+    /// dropped.
     pub fn new() -> (Arc<Self>, mpsc::Receiver<ServerToRunner>) {
         // Each reader has one request to read under way, and a place for the one to close.
         let (requests, outbox) = mpsc::channel(2 * LOG_READERS_MAX);
@@ -46,7 +48,11 @@ impl LogRelay {
     }
 
     /// Streams a log from byte `start` on. None beyond [`LOG_READERS_MAX`] readers.
-    pub fn follow(self: &Arc<Self>, attempt: AttemptKey, start: u64) -> Option<BoxStream<'static, LogChunk>> {
+    pub fn follow(
+        self: &Arc<Self>,
+        attempt: AttemptKey,
+        start: u64,
+    ) -> Option<BoxStream<'static, LogChunk>> {
         let close = self.requests.clone().try_reserve_owned().ok()?;
         let mut readers = self.readers();
         if readers.open.len() >= LOG_READERS_MAX {
@@ -56,17 +62,21 @@ impl LogRelay {
         let number = readers.last_number;
         readers.open.insert(number, None);
         let reader = Reader { relay: Arc::clone(self), number, close: Some(close) };
-        let next = move |reader: Reader| async move { Some((reader.read(attempt, start).await?, reader)) };
+        let next =
+            move |reader: Reader| async move { Some((reader.read(attempt, start).await?, reader)) };
         Some(stream::unfold(reader, next).flat_map(stream::iter).boxed())
     }
 
-    /// Hands a batch to its reader, unless that has left. Returns false for one that is too large or was not asked for.
+    /// Hands a batch to its reader, unless that has left. Returns false for one that is too large
+    /// or was not asked for.
     pub fn deliver(&self, reader: u64, chunks: Vec<LogChunk>) -> bool {
         if chunks.iter().map(LogChunk::bytes).sum::<usize>() > BATCH_BYTES_MAX {
             return false;
         }
         let mut readers = self.readers();
-        let Some(waiting) = readers.open.get_mut(&reader) else { return reader <= readers.last_number };
+        let Some(waiting) = readers.open.get_mut(&reader) else {
+            return reader <= readers.last_number;
+        };
         let Some(answer) = waiting.take() else { return false };
         if answer.send(chunks).is_err() {
             tracing::debug!(reader, "reader of a log left as its lines arrived");
@@ -86,7 +96,11 @@ impl Reader {
     async fn read(&self, attempt: AttemptKey, start: u64) -> Option<Vec<LogChunk>> {
         let (answer, answered) = oneshot::channel();
         self.relay.readers().open.insert(self.number, Some(answer));
-        self.relay.requests.send(ServerToRunner::ReadLog { reader: self.number, attempt, start }).await.ok()?;
+        self.relay
+            .requests
+            .send(ServerToRunner::ReadLog { reader: self.number, attempt, start })
+            .await
+            .ok()?;
         tokio::select! {
             chunks = answered => chunks.ok().filter(|chunks| !chunks.is_empty()),
             () = self.relay.requests.closed() => None,
@@ -114,7 +128,14 @@ mod tests {
     const ATTEMPT: AttemptKey = (BuildId(1), 1);
 
     fn batch(bytes: usize) -> Vec<LogChunk> {
-        vec![LogChunk { start: 0, end: 1, at: Timestamp(0), stderr: false, phase: "build".into(), text: "x".repeat(bytes) }]
+        vec![LogChunk {
+            start: 0,
+            end: 1,
+            at: Timestamp(0),
+            stderr: false,
+            phase: "build".into(),
+            text: "x".repeat(bytes),
+        }]
     }
 
     #[test]
@@ -122,7 +143,10 @@ mod tests {
         let (relay, mut requests) = LogRelay::new();
         let mut log = relay.follow(ATTEMPT, 7).unwrap();
         assert_eq!(log.next().now_or_never(), None);
-        assert_eq!(requests.try_recv(), Ok(ServerToRunner::ReadLog { reader: 1, attempt: ATTEMPT, start: 7 }));
+        assert_eq!(
+            requests.try_recv(),
+            Ok(ServerToRunner::ReadLog { reader: 1, attempt: ATTEMPT, start: 7 })
+        );
         assert!(!relay.deliver(1, batch(BATCH_BYTES_MAX)) && !relay.deliver(2, batch(1)));
         assert!(relay.deliver(1, batch(1)));
         assert!(!relay.deliver(1, batch(1)), "the reader has not asked again");

@@ -1,4 +1,5 @@
-//! The advice for runners of pools. Working it out reads the whole queue, so it is done once for all of this server's runners.
+//! The advice for runners of pools. Working it out reads the whole queue, so it is done once for
+//! all of this server's runners.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +28,12 @@ pub(super) struct Pools(Mutex<(Option<Instant>, BTreeMap<RunnerName, PoolAdvice>
 
 impl Pools {
     /// Returns the advice for `runner`. Blocking.
-    pub fn advice(&self, view: &View, liveness: &RunnerLiveness, runner: &RunnerName) -> Result<PoolAdvice, TablesError> {
+    pub fn advice(
+        &self,
+        view: &View,
+        liveness: &RunnerLiveness,
+        runner: &RunnerName,
+    ) -> Result<PoolAdvice, TablesError> {
         if is_queue_held(view)? {
             return Ok(PoolAdvice::Stay);
         }

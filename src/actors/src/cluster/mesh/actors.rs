@@ -1,5 +1,5 @@
-//! The two actors of a node of the mesh: ractor_cluster's server without its port, and the one that other nodes can address. Knows nothing
-//! of where connections come from.
+//! The two actors of a node of the mesh: ractor_cluster's server without its port, and the one that
+//! other nodes can address. Knows nothing of where connections come from.
 
 use std::{
     io,
@@ -9,10 +9,13 @@ use std::{
 };
 
 use ractor::{
-    Actor, ActorCell, ActorProcessingErr, ActorRef, Message, RpcReplyPort, SpawnErr, SupervisionEvent,
+    Actor, ActorCell, ActorProcessingErr, ActorRef, Message, RpcReplyPort, SpawnErr,
+    SupervisionEvent,
     message::{BoxedDowncastErr, SerializedMessage},
 };
-use ractor_cluster::{BoxRead, BoxWrite, ClusterBidiStream, NodeServer, NodeServerMessage, node::NodeServerState};
+use ractor_cluster::{
+    BoxRead, BoxWrite, ClusterBidiStream, NodeServer, NodeServerMessage, node::NodeServerState,
+};
 use tokio::{io::DuplexStream, sync::oneshot, task::JoinHandle};
 
 /// No secret: a connection gets here only with the certificate of a server.
@@ -43,9 +46,22 @@ pub struct Running {
 impl MeshActors {
     /// Starts the actors of server `id`.
     pub async fn start(id: u64, answerer: Answerer) -> Result<(Self, Running), SpawnErr> {
-        let server = NodeServer::new(0, COOKIE.to_owned(), "swell".to_owned(), format!("server-{id}"), None, None);
-        let (server, serving) = Actor::spawn(None, ClosedServer(server.with_listen_addr(Ipv4Addr::LOCALHOST.into())), ()).await?;
-        let (responder, responding) = Actor::spawn_linked(None, Responder(answerer), (), server.get_cell()).await?;
+        let server = NodeServer::new(
+            0,
+            COOKIE.to_owned(),
+            "swell".to_owned(),
+            format!("server-{id}"),
+            None,
+            None,
+        );
+        let (server, serving) = Actor::spawn(
+            None,
+            ClosedServer(server.with_listen_addr(Ipv4Addr::LOCALHOST.into())),
+            (),
+        )
+        .await?;
+        let (responder, responding) =
+            Actor::spawn_linked(None, Responder(answerer), (), server.get_cell()).await?;
         let running = Running { server: server.get_cell(), tasks: [serving, responding] };
         Ok((Self { server, responder }, running))
     }
@@ -55,17 +71,33 @@ impl MeshActors {
         self.responder.get_id().pid()
     }
 
-    /// Begins a session over `stream`, and waits without a limit until the other side has announced its actor `pid`.
-    pub async fn open(&self, stream: DuplexStream, is_server: bool, pid: u64) -> io::Result<ActorCell> {
+    /// Begins a session over `stream`, and waits without a limit until the other side has announced
+    /// its actor `pid`.
+    pub async fn open(
+        &self,
+        stream: DuplexStream,
+        is_server: bool,
+        pid: u64,
+    ) -> io::Result<ActorCell> {
         let label = CONNECTIONS.fetch_add(1, Ordering::Relaxed).to_string();
-        self.send(NodeServerMessage::ConnectionOpenedExternal { stream: Box::new(Labeled(stream, label.clone())), is_server })?;
+        self.send(NodeServerMessage::ConnectionOpenedExternal {
+            stream: Box::new(Labeled(stream, label.clone())),
+            is_server,
+        })?;
         loop {
             tokio::time::sleep(HANDSHAKE_CHECK_EVERY).await;
             let (reply, sessions) = oneshot::channel();
             self.send(NodeServerMessage::GetSessions(reply.into()))?;
-            let session = sessions.await.map_err(io::Error::other)?.into_values().find(|session| session.peer_addr == label);
+            let session = sessions
+                .await
+                .map_err(io::Error::other)?
+                .into_values()
+                .find(|session| session.peer_addr == label);
             let announced = session.map(|session| session.actor.get_children()).unwrap_or_default();
-            if let Some(actor) = announced.into_iter().find(|actor| !actor.get_id().is_local() && actor.get_id().pid() == pid) {
+            if let Some(actor) = announced
+                .into_iter()
+                .find(|actor| !actor.get_id().is_local() && actor.get_id().pid() == pid)
+            {
                 return Ok(actor);
             }
         }
@@ -93,7 +125,12 @@ impl Drop for Running {
 /// Asks the actor of another node, which has `limit` to answer. The caller bounds its own wait.
 pub async fn call(actor: &ActorCell, question: Vec<u8>, limit: Duration) -> Option<Vec<u8>> {
     let (reply, answer) = oneshot::channel::<Vec<u8>>();
-    let call = SerializedMessage::Call { variant: String::new(), args: question, reply: (reply, limit).into(), metadata: None };
+    let call = SerializedMessage::Call {
+        variant: String::new(),
+        args: question,
+        reply: (reply, limit).into(),
+        metadata: None,
+    };
     actor.send_serialized(call).ok()?;
     answer.await.ok()
 }
@@ -111,7 +148,8 @@ impl ClusterBidiStream for Labeled {
     }
 }
 
-/// ractor_cluster's server insists on a port of its own. This one closes it at once, and drops whoever connected in that moment.
+/// ractor_cluster's server insists on a port of its own. This one closes it at once, and drops
+/// whoever connected in that moment.
 struct ClosedServer(NodeServer);
 
 impl Actor for ClosedServer {
@@ -119,7 +157,11 @@ impl Actor for ClosedServer {
     type State = NodeServerState;
     type Arguments = ();
 
-    async fn pre_start(&self, myself: ActorRef<Self::Msg>, (): ()) -> Result<Self::State, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        myself: ActorRef<Self::Msg>,
+        (): (),
+    ) -> Result<Self::State, ActorProcessingErr> {
         let state = self.0.pre_start(myself.clone(), ()).await?;
         for listener in myself.get_children() {
             // Its supervisor would start it again.
@@ -178,7 +220,12 @@ impl Actor for Responder {
         Ok(())
     }
 
-    async fn handle(&self, _: ActorRef<Call>, Call(question, reply): Call, _: &mut ()) -> Result<(), ActorProcessingErr> {
+    async fn handle(
+        &self,
+        _: ActorRef<Call>,
+        Call(question, reply): Call,
+        _: &mut (),
+    ) -> Result<(), ActorProcessingErr> {
         if let Some(answer) = (self.0)(&question) {
             // Its time may be over.
             reply.send(answer).ok();

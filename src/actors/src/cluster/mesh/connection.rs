@@ -1,20 +1,26 @@
-//! Carries bytes between a connection and a session of ractor_cluster, which would neither notice silence nor let go of the connection.
-//! Knows nothing of frames.
+//! Carries bytes between a connection and a session of ractor_cluster, which would neither notice
+//! silence nor let go of the connection. Knows nothing of frames.
 
 use std::{convert::Infallible, io, time::Duration};
 
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, duplex, split},
+    io::{
+        AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, duplex, split,
+    },
     time::timeout,
 };
 
-/// Time after which a direction that moves no byte ends the connection. ractor_cluster pings at least every 5 s.
+/// Time after which a direction that moves no byte ends the connection. ractor_cluster pings at
+/// least every 5 s.
 const IDLE_MAX: Duration = Duration::from_secs(12);
 
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// Returns the session's end, and the work of carrying its bytes. Both sides are closed when that fails or is dropped.
-pub fn carry(stream: impl AsyncRead + AsyncWrite) -> (DuplexStream, impl Future<Output = io::Result<Infallible>>) {
+/// Returns the session's end, and the work of carrying its bytes. Both sides are closed when that
+/// fails or is dropped.
+pub fn carry(
+    stream: impl AsyncRead + AsyncWrite,
+) -> (DuplexStream, impl Future<Output = io::Result<Infallible>>) {
     let (end, session) = duplex(BUFFER_BYTES);
     let ((from_peer, to_peer), (from_session, to_session)) = (split(stream), split(session));
     let carrying = async {
@@ -26,7 +32,11 @@ pub fn carry(stream: impl AsyncRead + AsyncWrite) -> (DuplexStream, impl Future<
     (end, carrying)
 }
 
-async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, idle_max: Duration) -> io::Result<Infallible> {
+async fn copy(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    idle_max: Duration,
+) -> io::Result<Infallible> {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let length = timeout(idle_max, from.read(&mut buffer)).await??;

@@ -1,5 +1,6 @@
-//! Which routes the gateways of all servers obey, connected or lost, and which of them no longer count. Pure; knows nothing of how
-//! sessions are served. Times are those of `awake_clock`: a server that was stopped has given no gateway its grace.
+//! Which routes the gateways of all servers obey, connected or lost, and which of them no longer
+//! count. Pure; knows nothing of how sessions are served. Times are those of `awake_clock`: a
+//! server that was stopped has given no gateway its grace.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -10,11 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use swell_model::{rollout::assignment::StateVersion, routing::messages::GatewayId};
 
-/// How long a gateway counts that does not confirm what it was sent, or whose session ended: it may still route by the table before.
-/// Counted from the first of these until it confirms, however often it reconnects, so that no gateway delays departures for longer.
+/// How long a gateway counts that does not confirm what it was sent, or whose session ended: it may
+/// still route by the table before. Counted from the first of these until it confirms, however
+/// often it reconnects, so that no gateway delays departures for longer.
 pub const GATEWAY_GRACE: Duration = Duration::from_secs(60);
 
-/// How long a gateway is remembered after its last session, so that one that comes back begins no new grace.
+/// How long a gateway is remembered after its last session, so that one that comes back begins no
+/// new grace.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
 /// The most lost gateways that are remembered. Beyond it those lost first no longer are.
@@ -54,13 +57,15 @@ struct Gateway {
     applied_routes: Option<StateVersion>,
     /// When it was first sent something that it has not confirmed, or when its session ended.
     unconfirmed_since: Option<Duration>,
-    /// Confirmed all routes as of `applied_routes`: it obeys later states, too, until routes change.
+    /// Confirmed all routes as of `applied_routes`: it obeys later states, too, until routes
+    /// change.
     is_confirmed: bool,
     /// Counts no more: its grace is over.
     is_excluded: bool,
     /// The newest session of any gateway when this one last said something.
     alive_beside: u64,
-    /// Whether it was lost while another gateway had the same id, as copies of one machine do. Who connects with that id may be the other.
+    /// Whether it was lost while another gateway had the same id, as copies of one machine do. Who
+    /// connects with that id may be the other.
     is_copy: bool,
     /// Whether its session is with another server.
     is_mirrored: bool,
@@ -80,7 +85,8 @@ impl AppliedRoutes {
         }
     }
 
-    /// Counts a registered gateway as lost from now on, unless it has a session. It may route by any older table.
+    /// Counts a registered gateway as lost from now on, unless it has a session. It may route by
+    /// any older table.
     pub fn remember(&mut self, id: &GatewayId, name: &str, now: Duration) {
         if self.connected.values().all(|gateway| gateway.id != *id) {
             let session = self.connect(id, name, None);
@@ -115,18 +121,31 @@ impl AppliedRoutes {
     /// The sessions of this server.
     pub fn status(&self) -> Vec<GatewayStatus> {
         let status = |(session, gateway): (&u64, &Gateway)| {
-            let Gateway { id, name, applied_routes, is_confirmed, unconfirmed_since, .. } = gateway.clone();
-            GatewayStatus { session: *session, id, name, applied_routes, is_confirmed, is_awaited: unconfirmed_since.is_some() }
+            let Gateway { id, name, applied_routes, is_confirmed, unconfirmed_since, .. } =
+                gateway.clone();
+            GatewayStatus {
+                session: *session,
+                id,
+                name,
+                applied_routes,
+                is_confirmed,
+                is_awaited: unconfirmed_since.is_some(),
+            }
         };
         self.connected.iter().filter(|(_, gateway)| !gateway.is_mirrored).map(status).collect()
     }
 
-    /// Counts the sessions in the [`status`](Self::status) of another server as if they were here. Those that it no longer lists have ended.
+    /// Counts the sessions in the [`status`](Self::status) of another server as if they were here.
+    /// Those that it no longer lists have ended.
     pub fn mirror(&mut self, server: u64, sessions: Vec<GatewayStatus>, now: Duration) {
         let mut before = self.mirrored.remove(&server).unwrap_or_default();
-        for GatewayStatus { session, id, name, applied_routes, is_confirmed, is_awaited } in sessions {
+        for GatewayStatus { session, id, name, applied_routes, is_confirmed, is_awaited } in
+            sessions
+        {
             let there = (session, id);
-            let here = before.remove(&there).unwrap_or_else(|| self.connect(&there.1, &name, applied_routes));
+            let here = before
+                .remove(&there)
+                .unwrap_or_else(|| self.connect(&there.1, &name, applied_routes));
             self.connected.entry(here).and_modify(|gateway| gateway.is_mirrored = true);
             self.mirrored.entry(server).or_default().insert(there, here);
             match applied_routes {
@@ -138,15 +157,19 @@ impl AppliedRoutes {
         before.into_values().for_each(|ended| self.disconnect(ended, now));
     }
 
-    /// Counts a gateway that holds the table of state version `held`, if any, and returns the number of its session.
+    /// Counts a gateway that holds the table of state version `held`, if any, and returns the
+    /// number of its session.
     pub fn connect(&mut self, id: &GatewayId, name: &str, held: Option<StateVersion>) -> u64 {
         let before = self.connected.values().rev().find(|other| other.id == *id);
-        let before = before.or_else(|| self.lost.iter().map(|(_, lost)| lost).find(|lost| lost.id == *id)).cloned();
+        let before = before
+            .or_else(|| self.lost.iter().map(|(_, lost)| lost).find(|lost| lost.id == *id))
+            .cloned();
         self.lost.retain(|(_, lost)| lost.id != *id || lost.is_copy);
         // A newer table than before is as good as a confirmation.
-        let unconfirmed = before.filter(|before| before.unconfirmed_since.is_some() && held <= before.applied_routes);
-        let (unconfirmed_since, is_excluded) =
-            unconfirmed.map_or((None, false), |before| (before.unconfirmed_since, before.is_excluded));
+        let unconfirmed = before
+            .filter(|before| before.unconfirmed_since.is_some() && held <= before.applied_routes);
+        let (unconfirmed_since, is_excluded) = unconfirmed
+            .map_or((None, false), |before| (before.unconfirmed_since, before.is_excluded));
         self.next_session += 1;
         let (id, name, alive_beside) = (id.clone(), name.to_owned(), self.next_session);
         let (is_confirmed, is_copy) = (false, false);
@@ -172,19 +195,26 @@ impl AppliedRoutes {
         }
     }
 
-    /// Notes the state that routes follow from now, and whether they changed with it. If not, who obeys all of them obeys this state as well.
+    /// Notes the state that routes follow from now, and whether they changed with it. If not, who
+    /// obeys all of them obeys this state as well.
     pub fn published(&mut self, state: StateVersion, are_changed: bool) {
         self.newest = state;
         if are_changed {
             self.changed = state;
             return;
         }
-        let current = |gateway: &&mut Gateway| gateway.is_confirmed && gateway.applied_routes >= Some(self.changed);
-        self.connected.values_mut().filter(current).for_each(|gateway| gateway.applied_routes = Some(state));
+        let current = |gateway: &&mut Gateway| {
+            gateway.is_confirmed && gateway.applied_routes >= Some(self.changed)
+        };
+        self.connected
+            .values_mut()
+            .filter(current)
+            .for_each(|gateway| gateway.applied_routes = Some(state));
     }
 
-    /// Notes that the gateway of a session routes by a table that this server does not know, or not yet. It may lack any change, so
-    /// departures wait for it, and no grace ends that: a gateway that is refused for it comes back until a person acts.
+    /// Notes that the gateway of a session routes by a table that this server does not know, or not
+    /// yet. It may lack any change, so departures wait for it, and no grace ends that: a gateway
+    /// that is refused for it comes back until a person acts.
     pub fn found_ahead(&mut self, session: u64) {
         if let Some(gateway) = self.connected.get_mut(&session) {
             (gateway.applied_routes, gateway.unconfirmed_since, gateway.is_excluded) =
@@ -192,11 +222,13 @@ impl AppliedRoutes {
         }
     }
 
-    /// Notes that the gateway of a session is sent an update; until it confirms that, it may route by the table of `applied_routes`.
+    /// Notes that the gateway of a session is sent an update; until it confirms that, it may route
+    /// by the table of `applied_routes`.
     pub fn sent(&mut self, session: u64, applied_routes: StateVersion, now: Duration) {
         if let Some(gateway) = self.connected.get_mut(&session) {
             // It obeys all states since it confirmed, up to the change that it is sent.
-            let since_confirmed = gateway.applied_routes.filter(|_| std::mem::take(&mut gateway.is_confirmed));
+            let since_confirmed =
+                gateway.applied_routes.filter(|_| std::mem::take(&mut gateway.is_confirmed));
             gateway.applied_routes = since_confirmed.max(Some(applied_routes));
             gateway.unconfirmed_since.get_or_insert(now);
         }
@@ -206,16 +238,20 @@ impl AppliedRoutes {
     pub fn confirmed(&mut self, session: u64, applied_routes: StateVersion) {
         let Some(gateway) = self.connected.get_mut(&session) else { return };
         // Routes may have been the same ever since.
-        gateway.applied_routes =
-            Some(if applied_routes >= self.changed { applied_routes.max(self.newest) } else { applied_routes });
+        gateway.applied_routes = Some(if applied_routes >= self.changed {
+            applied_routes.max(self.newest)
+        } else {
+            applied_routes
+        });
         (gateway.unconfirmed_since, gateway.is_confirmed) = (None, true);
         if std::mem::take(&mut gateway.is_excluded) {
             tracing::info!(gateway = %gateway.name, "gateway confirmed its routes, departures wait for it again");
         }
     }
 
-    /// Notes that the gateway of a session obeys routes as of `applied_routes` and lacks later ones, if only on its disk. Where it obeys more than
-    /// before, its grace begins anew: it confirms what it is sent, only not as fast as routes change.
+    /// Notes that the gateway of a session obeys routes as of `applied_routes` and lacks later
+    /// ones, if only on its disk. Where it obeys more than before, its grace begins anew: it
+    /// confirms what it is sent, only not as fast as routes change.
     pub fn advanced(&mut self, session: u64, applied_routes: StateVersion, now: Duration) {
         let Some(gateway) = self.connected.get_mut(&session) else { return };
         if gateway.applied_routes < Some(applied_routes) {
@@ -230,7 +266,8 @@ impl AppliedRoutes {
     /// Ends a session. The gateway counts for the rest of its grace, unless it has another session.
     pub fn disconnect(&mut self, session: u64, now: Duration) {
         let Some(mut gateway) = self.connected.remove(&session) else { return };
-        // A gateway that connects again says nothing more in its session before: who does is a copy of it.
+        // A gateway that connects again says nothing more in its session before: who does is a copy
+        // of it.
         let is_copy = |number: u64, other: &Gateway| match number > session {
             // News of other servers comes in any order.
             _ if gateway.is_mirrored => false,
@@ -250,11 +287,16 @@ impl AppliedRoutes {
 
     /// What every gateway that counts obeys; `None` when none counts.
     pub fn lowest(&mut self, now: Duration) -> Option<StateVersion> {
-        while self.lost.front().is_some_and(|(since, _)| now.saturating_sub(*since) >= REMEMBERED_FOR) {
+        while self
+            .lost
+            .front()
+            .is_some_and(|(since, _)| now.saturating_sub(*since) >= REMEMBERED_FOR)
+        {
             self.lost.pop_front();
         }
         let grace = self.grace;
-        let gateways = self.connected.values_mut().chain(self.lost.iter_mut().map(|(_, gateway)| gateway));
+        let gateways =
+            self.connected.values_mut().chain(self.lost.iter_mut().map(|(_, gateway)| gateway));
         gateways.filter_map(|gateway| gateway.counts(now, grace)).min()
     }
 }
@@ -262,7 +304,8 @@ impl AppliedRoutes {
 impl Gateway {
     /// The table that departures wait for it to leave; `None`: they do not wait for it.
     fn counts(&mut self, now: Duration, grace: Duration) -> Option<StateVersion> {
-        let is_over = self.unconfirmed_since.is_some_and(|since| now.saturating_sub(since) >= grace);
+        let is_over =
+            self.unconfirmed_since.is_some_and(|since| now.saturating_sub(since) >= grace);
         if is_over && !std::mem::replace(&mut self.is_excluded, true) {
             tracing::warn!(
                 gateway = %self.name,

@@ -1,5 +1,5 @@
-//! The gateways that state knows. Every server waits for these, since they route on by the last table that any server sent. Knows nothing
-//! of routes.
+//! The gateways that state knows. Every server waits for these, since they route on by the last
+//! table that any server sent. Knows nothing of routes.
 
 use crate::fleet::disconnect_reason::DisconnectReason;
 use swell_model::{
@@ -20,24 +20,37 @@ pub fn registered(view: &View) -> Result<Vec<RegisteredGateway>, TablesError> {
     Ok(gateways)
 }
 
-/// Makes sure that a gateway is registered before it is sent routes, and returns the least log index of those: departures up to there may
-/// not have waited for it, so older routes may lead to instances that are gone.
+/// Makes sure that a gateway is registered before it is sent routes, and returns the least log
+/// index of those: departures up to there may not have waited for it, so older routes may lead to
+/// instances that are gone.
 pub async fn admit(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectReason> {
     let view = node.linearizable_view().await.map_err(failed)?;
-    if is_registered(&view, hello)? { Ok(Cluster::load(&view).map_err(failed)?.revision) } else { register(node, hello).await }
+    if is_registered(&view, hello)? {
+        Ok(Cluster::load(&view).map_err(failed)?.revision)
+    } else {
+        register(node, hello).await
+    }
 }
 
 /// Whether state has the gateway of `hello`, with the services that it serves now.
 pub fn is_registered(view: &View, hello: &GatewayHello) -> Result<bool, DisconnectReason> {
-    let registered = view.get::<RegisteredGateway>(&key(hello.gateway.0.as_str())).map_err(failed)?;
+    let registered =
+        view.get::<RegisteredGateway>(&key(hello.gateway.0.as_str())).map_err(failed)?;
     Ok(registered.is_some_and(|gateway| gateway.serves == hello.serves))
 }
 
 /// Has every server wait for a gateway, with a new grace. Returns the log index from which they do.
 pub async fn register(node: &Node, hello: &GatewayHello) -> Result<u64, DisconnectReason> {
-    let action =
-        FleetAction::RegisterGateway { id: hello.gateway.clone(), name: hello.name.clone(), serves: hello.serves.clone() };
-    Ok(node.propose(Proposal::new(action, Principal::new(Role::Gateway, hello.name.as_str()))).await.map_err(failed)?.index)
+    let action = FleetAction::RegisterGateway {
+        id: hello.gateway.clone(),
+        name: hello.name.clone(),
+        serves: hello.serves.clone(),
+    };
+    Ok(node
+        .propose(Proposal::new(action, Principal::new(Role::Gateway, hello.name.as_str())))
+        .await
+        .map_err(failed)?
+        .index)
 }
 
 fn failed(error: impl std::error::Error) -> DisconnectReason {

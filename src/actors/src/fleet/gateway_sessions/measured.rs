@@ -1,5 +1,6 @@
-//! The last measurements of the gateways that are connected to this server. Each report replaces the one before it, and counts only while
-//! it is fresh. Times are those of `awake_clock`. Knows nothing of verdicts.
+//! The last measurements of the gateways that are connected to this server. Each report replaces
+//! the one before it, and counts only while it is fresh. Times are those of `awake_clock`. Knows
+//! nothing of verdicts.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,7 +16,8 @@ use swell_model::{
 /// Age at which a report on a trial no longer counts. Gateways send one each second.
 const TRIAL_FRESH_FOR: Duration = Duration::from_secs(3);
 
-/// Age at which the totals of a gateway's last minute no longer count. It sends none once the minute had no request.
+/// Age at which the totals of a gateway's last minute no longer count. It sends none once the
+/// minute had no request.
 const RECENT_FRESH_FOR: Duration = Duration::from_secs(6);
 
 /// The most reports that are kept for one gateway. Further ones are dropped.
@@ -43,7 +45,10 @@ impl Measured {
     /// Begins to keep the reports of a session.
     pub fn open(&mut self, session: u64, hello: &GatewayHello) {
         let (id, name, region) = (hello.gateway.clone(), hello.name.clone(), hello.region.clone());
-        self.0.insert(session, OfGateway { id, name, region, trials: BTreeMap::new(), recent: BTreeMap::new() });
+        self.0.insert(
+            session,
+            OfGateway { id, name, region, trials: BTreeMap::new(), recent: BTreeMap::new() },
+        );
     }
 
     /// Forgets the reports of a session. The gateway repeats them in its next one.
@@ -54,7 +59,9 @@ impl Measured {
     /// Takes reports on trials that arrived at `now`.
     pub fn record_trials(&mut self, session: u64, reports: Vec<TrialReport>, now: Duration) {
         let Some(OfGateway { trials, region, .. }) = self.0.get_mut(&session) else { return };
-        let reports = reports.into_iter().filter(|report| report.region.as_ref().is_none_or(|named| named == region));
+        let reports = reports
+            .into_iter()
+            .filter(|report| report.region.as_ref().is_none_or(|named| named == region));
         drop_stale(trials, now, TRIAL_FRESH_FOR);
         for report in reports {
             if trials.len() < TRIALS_MAX || trials.contains_key(&report.service) {
@@ -69,8 +76,12 @@ impl Measured {
         drop_stale(recent, now, RECENT_FRESH_FOR);
         for totals in totals {
             let mut slots = (0..RELEASES_MAX).map(|slot| (totals.service.clone(), slot));
-            let own = slots.clone().find(|slot| recent.get(slot).is_some_and(|(_, kept)| kept.release == totals.release));
-            if let Some(slot) = own.or_else(|| slots.find(|slot| recent.len() < RECENT_MAX && !recent.contains_key(slot))) {
+            let own = slots.clone().find(|slot| {
+                recent.get(slot).is_some_and(|(_, kept)| kept.release == totals.release)
+            });
+            if let Some(slot) = own.or_else(|| {
+                slots.find(|slot| recent.len() < RECENT_MAX && !recent.contains_key(slot))
+            }) {
                 recent.insert(slot, (now, totals));
             }
         }
@@ -80,7 +91,8 @@ impl Measured {
     pub fn trial(&self, key: &TrialKey, now: Duration) -> TrialTraffic {
         let mut traffic = TrialTraffic::default();
         for gateway in self.0.values() {
-            fresh(&gateway.trials, now, TRIAL_FRESH_FOR).for_each(|trial| traffic.add(key, (&gateway.id, &gateway.name), trial));
+            fresh(&gateway.trials, now, TRIAL_FRESH_FOR)
+                .for_each(|trial| traffic.add(key, (&gateway.id, &gateway.name), trial));
         }
         traffic
     }
@@ -89,16 +101,27 @@ impl Measured {
     pub fn recent(&self, pipeline: Option<&PipelineName>, now: Duration) -> RecentTotals {
         let mut sum = RecentTotals::default();
         let all = self.0.values().flat_map(|gateway| fresh(&gateway.recent, now, RECENT_FRESH_FOR));
-        all.filter(|recent| pipeline.is_none_or(|name| recent.service.pipeline == *name)).for_each(|recent| sum.add(recent));
+        all.filter(|recent| pipeline.is_none_or(|name| recent.service.pipeline == *name))
+            .for_each(|recent| sum.add(recent));
         sum
     }
 }
 
-fn fresh<K, R>(kept: &BTreeMap<K, (Duration, R)>, now: Duration, fresh_for: Duration) -> impl Iterator<Item = &R> {
-    kept.values().filter(move |(at, _)| now.saturating_sub(*at) < fresh_for).map(|(_, report)| report)
+fn fresh<K, R>(
+    kept: &BTreeMap<K, (Duration, R)>,
+    now: Duration,
+    fresh_for: Duration,
+) -> impl Iterator<Item = &R> {
+    kept.values()
+        .filter(move |(at, _)| now.saturating_sub(*at) < fresh_for)
+        .map(|(_, report)| report)
 }
 
-fn drop_stale<K: Ord, R>(kept: &mut BTreeMap<K, (Duration, R)>, now: Duration, fresh_for: Duration) {
+fn drop_stale<K: Ord, R>(
+    kept: &mut BTreeMap<K, (Duration, R)>,
+    now: Duration,
+    fresh_for: Duration,
+) {
     kept.retain(|_, (at, _)| now.saturating_sub(*at) < fresh_for);
 }
 
@@ -110,11 +133,17 @@ mod tests {
     use super::*;
 
     fn key() -> TrialKey {
-        TrialKey { pipeline: name("shop"), environment: name("production"), rollout: RolloutId(7), round: 2 }
+        TrialKey {
+            pipeline: name("shop"),
+            environment: name("production"),
+            rollout: RolloutId(7),
+            round: 2,
+        }
     }
 
     fn report(service: &str, round: u32) -> TrialReport {
-        let (service, rollout) = (format!("shop/production/{service}").parse().unwrap(), key().rollout);
+        let (service, rollout) =
+            (format!("shop/production/{service}").parse().unwrap(), key().rollout);
         TrialReport {
             service,
             rollout,
@@ -153,10 +182,18 @@ mod tests {
     #[test]
     fn gateway_cannot_make_a_server_keep_reports_without_end() {
         let (mut measured, now) = (with_session(), Duration::from_secs(100));
-        measured.record_trials(1, (0..2 * TRIALS_MAX).map(|number| report(&format!("web-{number}"), 2)).collect(), now);
+        measured.record_trials(
+            1,
+            (0..2 * TRIALS_MAX).map(|number| report(&format!("web-{number}"), 2)).collect(),
+            now,
+        );
         assert_eq!(measured.trial(&key(), now).reports.len(), TRIALS_MAX);
         let mut measured = with_session();
-        measured.record_trials(1, vec![TrialReport { region: Some("another".into()), ..report("web", 2) }], now);
+        measured.record_trials(
+            1,
+            vec![TrialReport { region: Some("another".into()), ..report("web", 2) }],
+            now,
+        );
         let service = report("web", 2).service;
         let of = |number| RecentTraffic {
             service: service.clone(),

@@ -1,4 +1,5 @@
-//! One agent's session: lets it in, and sends what changes. `receiver` takes what it reports; the two do not wait for each other.
+//! One agent's session: lets it in, and sends what changes. `receiver` takes what it reports; the
+//! two do not wait for each other.
 
 use std::{
     collections::BTreeMap,
@@ -46,7 +47,8 @@ use swell_projections::flags::SentFlags;
 /// Sessions being opened at once; the others wait.
 pub(super) const OPENING_MAX: usize = 256;
 
-/// How long an agent waits to be let in, as when a fleet comes back to a server that starts. Agents wait longer for an answer.
+/// How long an agent waits to be let in, as when a fleet comes back to a server that starts. Agents
+/// wait longer for an answer.
 const OPENED_WITHIN: Duration = Duration::from_secs(20);
 const _: () = assert!(OPENED_WITHIN.as_millis() < SILENCE_MAX.0 as u128);
 
@@ -57,7 +59,8 @@ const BUSY_FOR: Millis = Millis::from_secs(3);
 struct Session<'s> {
     shared: &'s Shared,
     target: u32,
-    /// The name that the agent joined with. A target may be renamed before its presence is recorded.
+    /// The name that the agent joined with. A target may be renamed before its presence is
+    /// recorded.
     name: TargetName,
     agent: AgentId,
     number: u64,
@@ -66,8 +69,8 @@ struct Session<'s> {
     following: StateVersion,
     desired_hash: Option<Digest>,
     assigned_by: BTreeMap<PipelineName, AssignedBy>,
-    /// Identifies the releases that the agent has for certain, as `DesiredIdentity` does: those that this session sent last, or found it to
-    /// follow.
+    /// Identifies the releases that the agent has for certain, as `DesiredIdentity` does: those
+    /// that this session sent last, or found it to follow.
     known: Vec<u64>,
     /// This server is behind what the agent follows: it looks again with each heartbeat.
     is_behind: bool,
@@ -87,9 +90,12 @@ impl Drop for Session<'_> {
 
 /// Serves an agent until its session ends.
 ///
-/// This future is part of a session at rest. What a step needs is on the heap, and only while the step lasts.
+/// This future is part of a session at rest. What a step needs is on the heap, and only while the
+/// step lasts.
 pub(super) async fn serve(shared: &Shared, link: &mut Link<AgentToServer, ServerToAgent>) {
-    let Some((mut session, receiver, returning)) = Box::pin(begin(shared, link)).await else { return };
+    let Some((mut session, receiver, returning)) = Box::pin(begin(shared, link)).await else {
+        return;
+    };
     let reason = tokio::select! {
         biased;
         reason = receiver.run(returning, &mut link.incoming) => reason,
@@ -123,13 +129,33 @@ async fn begin<'s>(
         return None;
     }
     tracing::info!(target = %name, "agent connected");
-    let receiver = Receiver::new(shared, session.target, Arc::clone(&session.outbox), session.agent.clone(), incarnation);
+    let receiver = Receiver::new(
+        shared,
+        session.target,
+        Arc::clone(&session.outbox),
+        session.agent.clone(),
+        incarnation,
+    );
     Some((session, receiver, returning))
 }
 
-/// Lets an agent in; `Err` is the answer where it is refused. With a [`ReturningAgent`] its target does not count as connected yet.
-async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Option<ReturningAgent>), ServerToAgent> {
-    let AgentHello { version, info, agent, following, desired_hash, assigned_by, reports_hash, reports_sequence, .. } = hello;
+/// Lets an agent in; `Err` is the answer where it is refused. With a [`ReturningAgent`] its target
+/// does not count as connected yet.
+async fn open(
+    shared: &Shared,
+    hello: AgentHello,
+) -> Result<(Session<'_>, Option<ReturningAgent>), ServerToAgent> {
+    let AgentHello {
+        version,
+        info,
+        agent,
+        following,
+        desired_hash,
+        assigned_by,
+        reports_hash,
+        reports_sequence,
+        ..
+    } = hello;
     check_version(version).map_err(|server| ServerToAgent::Refused(Refusal::Version { server }))?;
     check_text("id", &agent.0).map_err(ServerToAgent::Refused)?;
     // The newest is sent away, so that those who are here are served.
@@ -139,12 +165,15 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Option
         shared.opening.acquire().await
     };
     let Ok(Ok(_opening)) = timeout(OPENED_WITHIN, opening).await else { return Err(busy) };
-    // Only now: the server may have lost touch while the agent waited, and has sent the others away.
+    // Only now: the server may have lost touch while the agent waited, and has sent the others
+    // away.
     if shared.reports.is_overloaded() || *shared.lease.borrow() == Lease::Expired {
         return Err(busy);
     }
     let is_behind = shared.view.read().assignments.state_version() < following;
-    if is_behind && let Some(refusal) = Box::pin(restored_state::refusal(&shared.node, following)).await {
+    if is_behind
+        && let Some(refusal) = Box::pin(restored_state::refusal(&shared.node, following)).await
+    {
         return Err(ServerToAgent::Refused(refusal));
     }
     let (name, address) = (info.name.clone(), info.address);
@@ -178,15 +207,18 @@ async fn open(shared: &Shared, hello: AgentHello) -> Result<(Session<'_>, Option
     Ok((session, returning))
 }
 
-/// Waits until sessions see state as of the lease. A server that is catching up would send releases that were rolled back long ago.
+/// Waits until sessions see state as of the lease. A server that is catching up would send releases
+/// that were rolled back long ago.
 async fn until_current(shared: &Shared) {
-    let lease = shared.lease.clone().wait_for(|lease| *lease != Lease::Requested).await.map(|lease| *lease);
+    let lease =
+        shared.lease.clone().wait_for(|lease| *lease != Lease::Requested).await.map(|lease| *lease);
     if let Ok(Lease::Held { revision }) = lease {
         shared.view.shows(revision).await;
     }
 }
 
-/// Records who joins, unless state knows all of it, and returns the target's number. Nothing is recorded of an agent that is refused.
+/// Records who joins, unless state knows all of it, and returns the target's number. Nothing is
+/// recorded of an agent that is refused.
 async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32, ServerToAgent> {
     let name = info.name.clone();
     let refused = |refusal| Err(ServerToAgent::Refused(refusal));
@@ -194,14 +226,18 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
         let projections = shared.view.read();
         let mut others = projections.targets.sharing(info.address, info.ports, &name);
         // One that is gone may have left its address to this one.
-        if let Some(other) = others.find(|other| projections.presence.connected().contains(other.index)) {
+        if let Some(other) =
+            others.find(|other| projections.presence.connected().contains(other.index))
+        {
             return refused(Refusal::AddressInUse { by: other.info.name.clone() });
         }
         projections.targets.named(&name).cloned()
     };
     if let Some(target) = known {
         let other = match shared.sessions.other_agent(target.index, agent) {
-            None => shared.others.other_agent(shared.others.mesh.servers(), target.index, agent).await,
+            None => {
+                shared.others.other_agent(shared.others.mesh.servers(), target.index, agent).await
+            }
             here => here,
         };
         if let Some(by) = other {
@@ -214,11 +250,17 @@ async fn join(shared: &Shared, info: TargetInfo, agent: &AgentId) -> Result<u32,
     let principal = Principal::new(Role::Agent, name.as_str());
     match shared.node.propose(Proposal::new(FleetAction::Join { info }, principal)).await {
         Ok(outcome) => shared.view.shows(outcome.last_event.index).await,
-        Err(ProposeError::Rejected(Rejection::AddressInUse { holder: Subject::Target(by), .. })) => {
+        Err(ProposeError::Rejected(Rejection::AddressInUse {
+            holder: Subject::Target(by),
+            ..
+        })) => {
             return refused(Refusal::AddressInUse { by });
         }
         Err(ProposeError::Rejected(rejection)) if !rejection.retryable() => {
-            return refused(Refusal::Rejected { code: rejection.code().to_owned(), reason: rejection.to_string() });
+            return refused(Refusal::Rejected {
+                code: rejection.code().to_owned(),
+                reason: rejection.to_string(),
+            });
         }
         Err(error) => {
             tracing::warn!(target = %name, %error, "failed to record an agent that joins");
@@ -241,7 +283,11 @@ impl Session<'_> {
     }
 
     /// `Err` ends the session.
-    async fn send_pending(&mut self, pending: Pending, outgoing: &mut Outgoing<ServerToAgent>) -> Result<(), DisconnectReason> {
+    async fn send_pending(
+        &mut self,
+        pending: Pending,
+        outgoing: &mut Outgoing<ServerToAgent>,
+    ) -> Result<(), DisconnectReason> {
         let Pending { desired, acknowledged, routed, heartbeat, logs, end } = pending;
         let looks = desired || heartbeat && self.is_behind;
         if looks && !self.is_of_target() {
@@ -252,14 +298,16 @@ impl Session<'_> {
         // As it came, nobody could tell whether this server only lags.
         if heartbeat
             && self.is_behind
-            && let Some(refusal) = Box::pin(restored_state::refusal(&self.shared.node, self.following)).await
+            && let Some(refusal) =
+                Box::pin(restored_state::refusal(&self.shared.node, self.following)).await
         {
             send(outgoing, vec![ServerToAgent::Refused(refusal)]).await;
             return Err(DisconnectReason::AheadOfCluster);
         }
         if heartbeat
             && let Some(servers) = self.preceding_servers()
-            && let Some(by) = Box::pin(self.shared.others.other_agent(servers, self.target, &self.agent)).await
+            && let Some(by) =
+                Box::pin(self.shared.others.other_agent(servers, self.target, &self.agent)).await
         {
             send(outgoing, vec![ServerToAgent::Refused(Refusal::NameInUse { by })]).await;
             return Err(DisconnectReason::NameInUse);
@@ -268,7 +316,13 @@ impl Session<'_> {
         let routed = routed.map(|sequence| ServerToAgent::Routed { sequence });
         let heartbeat = heartbeat.then_some(ServerToAgent::Heartbeat);
         let logs = logs.into_iter().map(Box::new).map(ServerToAgent::ReadLogs);
-        let frames = [acknowledged, routed].into_iter().flatten().chain(changes).chain(heartbeat).chain(logs).collect();
+        let frames = [acknowledged, routed]
+            .into_iter()
+            .flatten()
+            .chain(changes)
+            .chain(heartbeat)
+            .chain(logs)
+            .collect();
         if !send(outgoing, frames).await {
             return Err(DisconnectReason::NotReading);
         }
@@ -276,38 +330,50 @@ impl Session<'_> {
             None => return Ok(()),
             Some(End::Replaced) => return Err(DisconnectReason::Replaced),
             Some(End::Silent) => return Err(DisconnectReason::Silent),
-            Some(End::Busy { retry_after }) => (ServerToAgent::Busy { retry_after }, DisconnectReason::SentAway),
-            Some(End::Refused(refusal)) => (ServerToAgent::Refused(refusal), DisconnectReason::ReportsRejected),
+            Some(End::Busy { retry_after }) => {
+                (ServerToAgent::Busy { retry_after }, DisconnectReason::SentAway)
+            }
+            Some(End::Refused(refusal)) => {
+                (ServerToAgent::Refused(refusal), DisconnectReason::ReportsRejected)
+            }
         };
         send(outgoing, vec![last]).await;
         Err(reason)
     }
 
-    /// The servers with lower ids that have the target too, if any. Two agents may have got in at two servers at once, or while those were
-    /// cut apart: the one at the lower id stays.
+    /// The servers with lower ids that have the target too, if any. Two agents may have got in at
+    /// two servers at once, or while those were cut apart: the one at the lower id stays.
     fn preceding_servers(&self) -> Option<Vec<u64>> {
         let projections = self.shared.view.read();
         let preceding = projections.presence.by_server().range(..self.shared.server);
-        let servers: Vec<u64> =
-            preceding.filter(|(_, targets)| targets.contains(self.target)).map(|(server, _)| *server).collect();
+        let servers: Vec<u64> = preceding
+            .filter(|(_, targets)| targets.contains(self.target))
+            .map(|(server, _)| *server)
+            .collect();
         (!servers.is_empty()).then_some(servers)
     }
 
-    /// Whether the agent serves the target that it joined as. Else it must join again, and may be refused.
+    /// Whether the agent serves the target that it joined as. Else it must join again, and may be
+    /// refused.
     fn is_of_target(&self) -> bool {
         let projections = self.shared.view.read();
-        projections.targets.get(self.target).is_some_and(|target| !target.is_displaced && target.info.name == self.name)
+        projections
+            .targets
+            .get(self.target)
+            .is_some_and(|target| !target.is_displaced && target.info.name == self.name)
     }
 
-    /// The distribution plan, the flags, the desired state and the tasks, each if it has changed. All are read at one log index.
+    /// The distribution plan, the flags, the desired state and the tasks, each if it has changed.
+    /// All are read at one log index.
     fn changes(&mut self) -> Vec<ServerToAgent> {
         let projections = self.shared.view.read();
         let desired = self.changed_desired(&projections);
         // A server that is behind would name neighbors that were revoked since.
-        let plan = projections.distribution_plan(self.target).filter(|_| !self.is_behind).filter(|plan| {
-            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(plan);
-            self.plan_hash.replace(hash) != Some(hash)
-        });
+        let plan =
+            projections.distribution_plan(self.target).filter(|_| !self.is_behind).filter(|plan| {
+                let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(plan);
+                self.plan_hash.replace(hash) != Some(hash)
+            });
         let state_version = projections.assignments.state_version();
         let flags = projections
             .flags
@@ -315,18 +381,28 @@ impl Session<'_> {
             .into_iter()
             .map(|values| ServerToAgent::Flags { state_version, values });
         let tasks = projections.tasks.of(self.target);
-        let tasks = (std::mem::replace(&mut self.tasks, tasks.clone()) != tasks).then_some(ServerToAgent::Tasks(tasks));
-        plan.map(ServerToAgent::Distribution).into_iter().chain(flags).chain(desired).chain(tasks).collect()
+        let tasks = (std::mem::replace(&mut self.tasks, tasks.clone()) != tasks)
+            .then_some(ServerToAgent::Tasks(tasks));
+        plan.map(ServerToAgent::Distribution)
+            .into_iter()
+            .chain(flags)
+            .chain(desired)
+            .chain(tasks)
+            .collect()
     }
 
-    /// What the target should run, where the agent does not follow it yet and this server is not behind the agent. Also where it runs that
-    /// already and a rollout assigned it anew: its reports from before do not answer that.
+    /// What the target should run, where the agent does not follow it yet and this server is not
+    /// behind the agent. Also where it runs that already and a rollout assigned it anew: its
+    /// reports from before do not answer that.
     fn changed_desired(&mut self, projections: &Projections) -> Option<ServerToAgent> {
         let assigned = projections.assignments.of(self.target)?;
         let identity = assigned.identity();
         self.is_behind = projections.assignments.state_version() < self.following;
         // A step whose rollout has ended waits for no answer.
-        let is_answered = assigned.assigned_by.iter().all(|(pipeline, step)| self.assigned_by.get(pipeline) == Some(step));
+        let is_answered = assigned
+            .assigned_by
+            .iter()
+            .all(|(pipeline, step)| self.assigned_by.get(pipeline) == Some(step));
         let is_followed = self.desired_hash == Some(identity.hash);
         if is_followed {
             // Also where a session before sent it.
@@ -336,10 +412,15 @@ impl Session<'_> {
             return None;
         }
         let change = assigned.since(&identity, &self.known);
-        (self.desired_hash, self.assigned_by, self.known) = (Some(identity.hash), assigned.assigned_by, identity.releases);
+        (self.desired_hash, self.assigned_by, self.known) =
+            (Some(identity.hash), assigned.assigned_by, identity.releases);
         self.following = change.desired.state_version;
         let is_whole = change.unchanged.is_empty();
-        Some(if is_whole { ServerToAgent::Desired(change.desired) } else { ServerToAgent::DesiredChange(Box::new(change)) })
+        Some(if is_whole {
+            ServerToAgent::Desired(change.desired)
+        } else {
+            ServerToAgent::DesiredChange(Box::new(change))
+        })
     }
 }
 

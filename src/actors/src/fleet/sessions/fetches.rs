@@ -1,4 +1,5 @@
-//! The reports of this server's agents on the artifacts that they fetch. Knows nothing of other servers.
+//! The reports of this server's agents on the artifacts that they fetch. Knows nothing of other
+//! servers.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -17,13 +18,14 @@ impl Fetches {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the reports of `target`. A hostile agent can neither name machines outside its region, nor push the figures of real
-    /// rollouts out with invented ones.
+    /// Records the reports of `target`. A hostile agent can neither name machines outside its
+    /// region, nor push the figures of real rollouts out with invented ones.
     pub fn record(&self, target: u32, reports: Vec<FetchReport>, projections: &Projections) {
         let info = |target: u32| projections.targets.get(target).map(|target| &target.info);
         let Some(own) = info(target) else { return };
         for mut report in reports.into_iter().take(LISTED_MAX) {
-            report.rollout = report.rollout.filter(|rollout| projections.assignments.has_had(*rollout));
+            report.rollout =
+                report.rollout.filter(|rollout| projections.assignments.has_had(*rollout));
             for named in [&mut report.reached, &mut report.unreachable, &mut report.dropped] {
                 named.truncate(LISTED_MAX);
                 named.retain(|other| info(*other).is_some_and(|other| other.region == own.region));

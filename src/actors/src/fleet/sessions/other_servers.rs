@@ -1,5 +1,6 @@
-//! Sessions on other servers, as far as they matter here: each server asks each other one over the mesh. Answers are whole and repeated, so
-//! a lost one only delays. Knows nothing of how they travel.
+//! Sessions on other servers, as far as they matter here: each server asks each other one over the
+//! mesh. Answers are whole and repeated, so a lost one only delays. Knows nothing of how they
+//! travel.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,7 +34,8 @@ use swell_peers::Peers;
 /// Between two questions for a server's status: the most that another server adds to a departure.
 const STATUS_EVERY: Duration = Duration::from_millis(200);
 
-/// Time for a server to hand over its measurements. A verdict and a status are made without those of a slower one.
+/// Time for a server to hand over its measurements. A verdict and a status are made without those
+/// of a slower one.
 const TRAFFIC_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
@@ -99,11 +101,20 @@ impl OtherServers {
         self.answering.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The address of another agent than `agent` that serves `target` at one of `servers`. Those that are silent are not waited for.
-    pub async fn other_agent(&self, mut servers: Vec<u64>, target: u32, agent: &AgentId) -> Option<IpAddr> {
+    /// The address of another agent than `agent` that serves `target` at one of `servers`. Those
+    /// that are silent are not waited for.
+    pub async fn other_agent(
+        &self,
+        mut servers: Vec<u64>,
+        target: u32,
+        agent: &AgentId,
+    ) -> Option<IpAddr> {
         servers.retain(|server| self.answering().contains(server));
         let question = Question::OtherAgent { target, agent: agent.clone() };
-        let asking: Vec<_> = servers.into_iter().map(|server| self.mesh.ask::<PeerReply>(server, &question)).collect();
+        let asking: Vec<_> = servers
+            .into_iter()
+            .map(|server| self.mesh.ask::<PeerReply>(server, &question))
+            .collect();
         join_all(asking).await.into_iter().find_map(|answer| match answer {
             Some(PeerReply::OtherAgent(address)) => address,
             _ => None,
@@ -138,19 +149,25 @@ impl OtherServers {
         if !own.is_empty() {
             return own;
         }
-        let watched = self.ask_all(&Question::BakeSeries(key)).await.into_iter().find_map(|answer| match answer {
-            PeerReply::BakeSeries(points) if !points.is_empty() => Some(points),
-            _ => None,
-        });
+        let watched =
+            self.ask_all(&Question::BakeSeries(key)).await.into_iter().find_map(|answer| {
+                match answer {
+                    PeerReply::BakeSeries(points) if !points.is_empty() => Some(points),
+                    _ => None,
+                }
+            });
         watched.unwrap_or_default()
     }
 
-    /// The spread of `rollout`, or of the newest ones, by the agents of this server and of those that answer.
+    /// The spread of `rollout`, or of the newest ones, by the agents of this server and of those
+    /// that answer.
     pub async fn spreads(&self, rollout: Option<RolloutId>) -> BTreeMap<RolloutId, Spread> {
         let mut spreads = self.fetches.ledger().spreads(rollout);
         for answer in self.ask_all(&Question::Spreads(rollout)).await {
             if let PeerReply::Spreads(others) = answer {
-                others.into_iter().for_each(|(id, other)| spreads.entry(id).or_default().merge(other));
+                others
+                    .into_iter()
+                    .for_each(|(id, other)| spreads.entry(id).or_default().merge(other));
             }
         }
         spreads
@@ -158,21 +175,33 @@ impl OtherServers {
 
     async fn ask_all(&self, question: &Question) -> Vec<PeerReply> {
         let servers = self.answering().clone();
-        let asking: Vec<_> = servers.into_iter().map(|server| timeout(TRAFFIC_WITHIN, self.mesh.ask(server, question))).collect();
+        let asking: Vec<_> = servers
+            .into_iter()
+            .map(|server| timeout(TRAFFIC_WITHIN, self.mesh.ask(server, question)))
+            .collect();
         join_all(asking).await.into_iter().flatten().flatten().collect()
     }
 
     fn answer(&self, question: Question) -> PeerReply {
         match question {
             _ if *self.lease.borrow() == Lease::Expired => PeerReply::LeaseExpired,
-            Question::Status => {
-                PeerReply::Status(ServerStatus { gateways: self.gateways.status(), runners: self.runners.status() })
+            Question::Status => PeerReply::Status(ServerStatus {
+                gateways: self.gateways.status(),
+                runners: self.runners.status(),
+            }),
+            Question::OtherAgent { target, agent } => {
+                PeerReply::OtherAgent(self.agents.other_agent(target, &agent))
             }
-            Question::OtherAgent { target, agent } => PeerReply::OtherAgent(self.agents.other_agent(target, &agent)),
-            Question::TrialTraffic(key) => PeerReply::TrialTraffic(self.gateways.trial_traffic(&key)),
-            Question::RecentTraffic(pipeline) => PeerReply::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref())),
+            Question::TrialTraffic(key) => {
+                PeerReply::TrialTraffic(self.gateways.trial_traffic(&key))
+            }
+            Question::RecentTraffic(pipeline) => {
+                PeerReply::RecentTraffic(self.gateways.recent_traffic(pipeline.as_ref()))
+            }
             Question::BakeSeries(key) => PeerReply::BakeSeries(self.series.of(&key)),
-            Question::Spreads(rollout) => PeerReply::Spreads(self.fetches.ledger().spreads(rollout)),
+            Question::Spreads(rollout) => {
+                PeerReply::Spreads(self.fetches.ledger().spreads(rollout))
+            }
         }
     }
 
@@ -186,7 +215,8 @@ impl OtherServers {
     }
 }
 
-/// Follows the status of one server. The sessions of one that is silent or was removed count as ended.
+/// Follows the status of one server. The sessions of one that is silent or was removed count as
+/// ended.
 struct Watcher {
     servers: Arc<OtherServers>,
     server: u64,
@@ -196,7 +226,11 @@ impl Watcher {
     async fn run(self) {
         loop {
             let answer = self.servers.mesh.ask(self.server, &Question::Status).await;
-            self.record(if let Some(PeerReply::Status(status)) = answer { Some(status) } else { None });
+            self.record(if let Some(PeerReply::Status(status)) = answer {
+                Some(status)
+            } else {
+                None
+            });
             sleep(STATUS_EVERY).await;
         }
     }
@@ -204,8 +238,12 @@ impl Watcher {
     fn record(&self, status: Option<ServerStatus>) {
         let (servers, server) = (&self.servers, self.server);
         match status {
-            Some(_) if servers.answering().insert(server) => tracing::info!(server, "server joined the mesh"),
-            None if servers.answering().remove(&server) => tracing::info!(server, "server left the mesh"),
+            Some(_) if servers.answering().insert(server) => {
+                tracing::info!(server, "server joined the mesh")
+            }
+            None if servers.answering().remove(&server) => {
+                tracing::info!(server, "server left the mesh")
+            }
             _ => {}
         }
         let ServerStatus { gateways, runners } = status.unwrap_or_default();

@@ -1,4 +1,5 @@
-//! What waits to be sent to one agent. Every kind has one slot and the newest wins, so that an agent that is slow to read costs no memory.
+//! What waits to be sent to one agent. Every kind has one slot and the newest wins, so that an
+//! agent that is slow to read costs no memory.
 
 use std::sync::{
     Mutex, MutexGuard, PoisonError,
@@ -50,7 +51,8 @@ struct Unrouted {
 #[derive(Debug, Default)]
 struct Slots {
     pending: Pending,
-    /// The first message that waits for gateways, and the newest. Those between are covered by the newest.
+    /// The first message that waits for gateways, and the newest. Those between are covered by the
+    /// newest.
     first_unrouted: Option<Unrouted>,
     newest_unrouted: Option<Unrouted>,
     /// The session waits to be filled.
@@ -60,7 +62,8 @@ struct Slots {
 }
 
 impl Slots {
-    /// Keeps a message until gateways obey `index`. Returns whether the session begins to wait for that; else it waits already.
+    /// Keeps a message until gateways obey `index`. Returns whether the session begins to wait for
+    /// that; else it waits already.
     fn await_routes(&mut self, unrouted: Unrouted) -> bool {
         let begins = self.first_unrouted.is_none();
         let slot = if begins { &mut self.first_unrouted } else { &mut self.newest_unrouted };
@@ -76,9 +79,11 @@ pub(super) struct Outbox {
     filled: Notify,
     /// Tick of the wheel at which the agent last sent a frame.
     last_frame_at: AtomicU32,
-    /// The session does not read, because the agent has used its credits: its silence means nothing.
+    /// The session does not read, because the agent has used its credits: its silence means
+    /// nothing.
     is_held_back: AtomicBool,
-    /// The message up to which the agent's reports must be applied before its target counts as connected.
+    /// The message up to which the agent's reports must be applied before its target counts as
+    /// connected.
     awaited_sequence: AtomicU64,
     applied_sequence: AtomicU64,
 }
@@ -103,15 +108,16 @@ impl Outbox {
 
     /// Whether the reports that waited for this session are applied.
     pub fn has_reported(&self) -> bool {
-        self.applied_sequence.load(Ordering::Relaxed) >= self.awaited_sequence.load(Ordering::Relaxed)
+        self.applied_sequence.load(Ordering::Relaxed)
+            >= self.awaited_sequence.load(Ordering::Relaxed)
     }
 
     pub fn desired_changed(&self) {
         self.fill(|pending| pending.desired = true);
     }
 
-    /// The same while reports wait until the session has seen the change. `unseen` is dropped then, and at once if the session is sending:
-    /// an agent that does not read keeps nobody waiting.
+    /// The same while reports wait until the session has seen the change. `unseen` is dropped then,
+    /// and at once if the session is sending: an agent that does not read keeps nobody waiting.
     pub fn desired_changed_first(&self, unseen: TaskTrackerToken) {
         let mut slots = self.slots();
         slots.pending.desired = true;
@@ -126,8 +132,8 @@ impl Outbox {
         drop(unseen);
     }
 
-    /// The reports up to message `sequence` are applied at log index `index`, which gateways obey already or not yet. Returns whether the
-    /// session begins to wait for them.
+    /// The reports up to message `sequence` are applied at log index `index`, which gateways obey
+    /// already or not yet. Returns whether the session begins to wait for them.
     pub fn applied(&self, sequence: u64, index: u64, are_routes_applied: bool) -> bool {
         self.applied_sequence.fetch_max(sequence, Ordering::Relaxed);
         let mut slots = self.slots();
@@ -143,13 +149,14 @@ impl Outbox {
         begins_to_wait
     }
 
-    /// Tells the agent which of its messages gateways obey; `None`: there is no gateway. Returns the index to wait for next, if any.
+    /// Tells the agent which of its messages gateways obey; `None`: there is no gateway. Returns
+    /// the index to wait for next, if any.
     pub fn routes_applied(&self, applied_routes: Option<u64>) -> Option<u64> {
         let mut slots = self.slots();
         let mut routed = None;
-        while let Some(unrouted) =
-            slots.first_unrouted.filter(|first| applied_routes.is_none_or(|applied_routes| first.index <= applied_routes))
-        {
+        while let Some(unrouted) = slots.first_unrouted.filter(|first| {
+            applied_routes.is_none_or(|applied_routes| first.index <= applied_routes)
+        }) {
             routed = routed.max(Some(unrouted.sequence));
             slots.first_unrouted = slots.newest_unrouted.take();
         }

@@ -1,5 +1,5 @@
-//! The half of an agent's session that receives: hands its reports over to be recorded, and notices when a returning agent has said enough to
-//! count as connected. Sends nothing.
+//! The half of an agent's session that receives: hands its reports over to be recorded, and notices
+//! when a returning agent has said enough to count as connected. Sends nothing.
 
 use std::sync::Arc;
 
@@ -38,8 +38,21 @@ pub(super) struct Receiver<'s> {
 }
 
 impl<'s> Receiver<'s> {
-    pub fn new(shared: &'s Shared, target: u32, outbox: Arc<Outbox>, agent: AgentId, incarnation: u64) -> Self {
-        Self { shared, target, outbox, agent, incarnation, credits: Arc::new(Semaphore::new(CREDITS as usize)) }
+    pub fn new(
+        shared: &'s Shared,
+        target: u32,
+        outbox: Arc<Outbox>,
+        agent: AgentId,
+        incarnation: u64,
+    ) -> Self {
+        Self {
+            shared,
+            target,
+            outbox,
+            agent,
+            incarnation,
+            credits: Arc::new(Semaphore::new(CREDITS as usize)),
+        }
     }
 
     /// Runs until the agent is gone or says what it may not. Says why it ended.
@@ -50,16 +63,23 @@ impl<'s> Receiver<'s> {
     ) -> DisconnectReason {
         let Self { shared, target, outbox, .. } = self;
         loop {
-            // After each heartbeat too: what it has not reported on may have been taken from its target.
-            let sufficient =
-                returning.as_ref().and_then(|agent| agent.sufficient(&shared.view.read().assignments.pipelines(*target)));
+            // After each heartbeat too: what it has not reported on may have been taken from its
+            // target.
+            let sufficient = returning.as_ref().and_then(|agent| {
+                agent.sufficient(&shared.view.read().assignments.pipelines(*target))
+            });
             if let Some(sequence) = sufficient
                 && let Some(returning) = returning.take()
-                && self.holding_back(Box::pin(self.count_as_returned(returning, sequence))).await.is_none()
+                && self
+                    .holding_back(Box::pin(self.count_as_returned(returning, sequence)))
+                    .await
+                    .is_none()
             {
                 return DisconnectReason::ServerStopping;
             }
-            let Some(message) = incoming.next().await else { return DisconnectReason::ConnectionClosed };
+            let Some(message) = incoming.next().await else {
+                return DisconnectReason::ConnectionClosed;
+            };
             outbox.frame_received(shared.sessions.now());
             let (sequence, mut reports) = match message {
                 AgentToServer::Heartbeat => continue,
@@ -72,7 +92,9 @@ impl<'s> Receiver<'s> {
             };
             {
                 let projections = shared.view.read();
-                bound_reports(&mut reports, *target, &projections.observations, || projections.assignments.pipelines(*target));
+                bound_reports(&mut reports, *target, &projections.observations, || {
+                    projections.assignments.pipelines(*target)
+                });
             }
             if let Some(returning) = &mut returning {
                 returning.report(sequence, &reports);
@@ -92,13 +114,14 @@ impl<'s> Receiver<'s> {
         done
     }
 
-    /// Lets the target count as connected once the messages up to `sequence` are applied, and its [`ReturningAgent::missing_reports`]. `None`
-    /// when the server stops.
+    /// Lets the target count as connected once the messages up to `sequence` are applied, and its
+    /// [`ReturningAgent::missing_reports`]. `None` when the server stops.
     async fn count_as_returned(&self, returning: ReturningAgent, sequence: u64) -> Option<()> {
         let missing = self.missing_reports(returning).await?;
         if !missing.is_empty() {
             self.hand_over(sequence, missing).await?;
-            // With all credits back they are applied. Until then gateways would route by the reports that they replace.
+            // With all credits back they are applied. Until then gateways would route by the
+            // reports that they replace.
             drop(self.credits.acquire_many(CREDITS).await.ok()?);
         }
         self.outbox.await_reports(sequence);
@@ -129,7 +152,12 @@ impl<'s> Receiver<'s> {
     /// Hands over a message once the agent has a credit for it. `None` when the server stops.
     async fn hand_over(&self, sequence: u64, reports: Vec<Report>) -> Option<()> {
         let credit = Arc::clone(&self.credits).acquire_owned().await.ok()?;
-        let origin = ReportOrigin { agent: self.agent.clone(), incarnation: self.incarnation, sequence };
-        self.shared.reports.send(self.target, origin, reports, &self.outbox, credit).await.then_some(())
+        let origin =
+            ReportOrigin { agent: self.agent.clone(), incarnation: self.incarnation, sequence };
+        self.shared
+            .reports
+            .send(self.target, origin, reports, &self.outbox, credit)
+            .await
+            .then_some(())
     }
 }

@@ -1,4 +1,5 @@
-//! Records which agents this server is connected to, once a second at most, and turns the wheel of their heartbeats.
+//! Records which agents this server is connected to, once a second at most, and turns the wheel of
+//! their heartbeats.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,7 +29,11 @@ pub enum PresenceError {
 }
 
 /// Records presence until the server stops.
-pub(super) async fn record_presence(node: Node, server: u64, sessions: Arc<SessionTable>) -> Result<(), PresenceError> {
+pub(super) async fn record_presence(
+    node: Node,
+    server: u64,
+    sessions: Arc<SessionTable>,
+) -> Result<(), PresenceError> {
     let mut leadership = node.leadership();
     let mut ticks = interval(PRESENCE_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -46,10 +51,15 @@ pub(super) async fn record_presence(node: Node, server: u64, sessions: Arc<Sessi
     Ok(())
 }
 
-/// Records who connected or disconnected since it was recorded last, also by this server before it was started again. What is recorded is
-/// read from state, so that a command that seemed to fail is noticed, and what the leader took away is recorded again. Projections would not
-/// do: after a start they take a while, and until then rollouts would count on agents that may be gone.
-pub(super) async fn record_changes(node: &Node, server: u64, sessions: &SessionTable) -> Result<(), PresenceError> {
+/// Records who connected or disconnected since it was recorded last, also by this server before it
+/// was started again. What is recorded is read from state, so that a command that seemed to fail is
+/// noticed, and what the leader took away is recorded again. Projections would not do: after a
+/// start they take a while, and until then rollouts would count on agents that may be gone.
+pub(super) async fn record_changes(
+    node: &Node,
+    server: u64,
+    sessions: &SessionTable,
+) -> Result<(), PresenceError> {
     let view = node.view();
     let Some(recorded) = blocking(move || connected_to(&view, server)).await else { return Ok(()) };
     let (recorded, connected) = (recorded?, sessions.connected());

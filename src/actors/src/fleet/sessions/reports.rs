@@ -1,5 +1,5 @@
-//! Gathers what the agents of this server report into commands, bounded in count and bytes, two of them under way; says to each session
-//! what was applied.
+//! Gathers what the agents of this server report into commands, bounded in count and bytes, two of
+//! them under way; says to each session what was applied.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -35,7 +35,8 @@ use swell_model::{
 /// Between two commands; more reports gather meanwhile.
 const BATCH_EVERY: Duration = Duration::from_millis(100);
 
-/// Reports in one command: applying them takes some ten milliseconds, for which an abort may have to wait.
+/// Reports in one command: applying them takes some ten milliseconds, for which an abort may have
+/// to wait.
 const BATCH_REPORTS_MAX: usize = 1000;
 
 /// Size of one command, roughly, in bytes.
@@ -47,13 +48,15 @@ pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
 /// What one message takes at least of [`WAITING_BYTES_MAX`], in bytes.
 const MESSAGE_BYTES_MIN: usize = 256;
 
-/// Commands under way at once: the next one gathers reports while consensus works on the one before.
+/// Commands under way at once: the next one gathers reports while consensus works on the one
+/// before.
 const COMMANDS_MAX: usize = 2;
 
 /// Between a command that failed and the next try.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Tells a session what became of its message. Dropped without an answer, it ends the session: the agent repeats the message in the next.
+/// Tells a session what became of its message. Dropped without an answer, it ends the session: the
+/// agent repeats the message in the next.
 struct PendingAck {
     outbox: Arc<Outbox>,
     sequence: u64,
@@ -103,7 +106,10 @@ impl ReportsInbox {
     pub fn new() -> (Self, Arc<Mutex<Waiting>>) {
         // Bounded by the bytes that are taken first: a message never waits for a place.
         let (messages, receiver) = mpsc::channel(WAITING_BYTES_MAX / MESSAGE_BYTES_MIN);
-        (Self { messages, bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) }, Arc::new(Mutex::new(Waiting::new(receiver))))
+        (
+            Self { messages, bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) },
+            Arc::new(Mutex::new(Waiting::new(receiver))),
+        )
     }
 
     /// Whether so much waits that no further agent should come.
@@ -111,7 +117,8 @@ impl ReportsInbox {
         self.bytes.available_permits() < WAITING_BYTES_MAX / 4
     }
 
-    /// Hands over one message, as soon as there is room for it; `credit` is the agent's own. False: the server stops.
+    /// Hands over one message, as soon as there is room for it; `credit` is the agent's own. False:
+    /// the server stops.
     pub async fn send(
         &self,
         target: u32,
@@ -120,9 +127,14 @@ impl ReportsInbox {
         outbox: &Arc<Outbox>,
         credit: OwnedSemaphorePermit,
     ) -> bool {
-        let size = reports.iter().map(size_of).sum::<usize>().clamp(MESSAGE_BYTES_MIN, WAITING_BYTES_MAX) as u32;
-        let Ok(bytes) = Arc::clone(&self.bytes).acquire_many_owned(size).await else { return false };
-        let answer = PendingAck { outbox: Arc::clone(outbox), sequence: origin.sequence, is_given: false };
+        let size =
+            reports.iter().map(size_of).sum::<usize>().clamp(MESSAGE_BYTES_MIN, WAITING_BYTES_MAX)
+                as u32;
+        let Ok(bytes) = Arc::clone(&self.bytes).acquire_many_owned(size).await else {
+            return false;
+        };
+        let answer =
+            PendingAck { outbox: Arc::clone(outbox), sequence: origin.sequence, is_given: false };
         let message = Message { target, origin, reports, answer, _credits: [credit, bytes] };
         self.messages.send(message).await.is_ok()
     }
@@ -131,7 +143,11 @@ impl ReportsInbox {
 /// The size of a report in a command, roughly, in bytes.
 fn size_of(report: &Report) -> usize {
     let failure = report.failure.as_ref().map_or(0, |failure| {
-        let texts = [failure.exit.as_ref(), failure.probe.as_ref()].into_iter().flatten().map(String::len).sum::<usize>();
+        let texts = [failure.exit.as_ref(), failure.probe.as_ref()]
+            .into_iter()
+            .flatten()
+            .map(String::len)
+            .sum::<usize>();
         failure.reason.len() + failure.hint.len() + failure.output.len() + texts
     });
     256 + 128 * report.instances.len() + failure
@@ -175,9 +191,14 @@ impl Batch {
     fn action(&self) -> FleetAction {
         let mut targets: Vec<TargetReports> = Vec::new();
         for ((target, _), (origin, report)) in &self.reports {
-            match targets.last_mut().filter(|last| last.target == *target && last.origin == *origin) {
+            match targets.last_mut().filter(|last| last.target == *target && last.origin == *origin)
+            {
                 Some(last) => last.reports.push(report.clone()),
-                None => targets.push(TargetReports { target: *target, origin: origin.clone(), reports: vec![report.clone()] }),
+                None => targets.push(TargetReports {
+                    target: *target,
+                    origin: origin.clone(),
+                    reports: vec![report.clone()],
+                }),
             }
         }
         FleetAction::RecordReports { targets }
@@ -186,7 +207,12 @@ impl Batch {
     /// Makes the action that proposes the reports of one target alone.
     fn of_target(&self, target: u32) -> FleetAction {
         let is_its = |((of, _), _): &(&(u32, PipelineName), &(ReportOrigin, Report))| *of == target;
-        let reports = self.reports.iter().filter(is_its).map(|(key, report)| (key.clone(), report.clone())).collect();
+        let reports = self
+            .reports
+            .iter()
+            .filter(is_its)
+            .map(|(key, report)| (key.clone(), report.clone()))
+            .collect();
         Batch { reports, ..Batch::default() }.action()
     }
 }
@@ -215,13 +241,15 @@ impl Reports {
         while let Some(answered) = recorded.next().await {
             for (index, messages) in answered {
                 applied = applied.max(index);
-                self.awaited_routes.applied(applied, messages.into_iter().map(|message| message.answer.accept()));
+                self.awaited_routes
+                    .applied(applied, messages.into_iter().map(|message| message.answer.accept()));
             }
         }
         Ok(())
     }
 
-    /// Proposes the batch until it is applied or rejected. Returns messages that were applied, with the log index.
+    /// Proposes the batch until it is applied or rejected. Returns messages that were applied, with
+    /// the log index.
     async fn record(&self, batch: Batch) -> Vec<(u64, Vec<Answered>)> {
         loop {
             match self.propose(batch.action()).await {
@@ -244,9 +272,13 @@ impl Reports {
         for message in std::mem::take(&mut batch.messages) {
             match self.propose(batch.of_target(message.target)).await {
                 Ok(index) => applied.push((index, vec![message])),
-                Err(ProposeError::Rejected(rejection)) if !rejection.retryable() => message.answer.refuse(&rejection),
+                Err(ProposeError::Rejected(rejection)) if !rejection.retryable() => {
+                    message.answer.refuse(&rejection)
+                }
                 // Its session ends, and the next one repeats it.
-                Err(error) => tracing::warn!(target = message.target, %error, "failed to record reports"),
+                Err(error) => {
+                    tracing::warn!(target = message.target, %error, "failed to record reports")
+                }
             }
         }
         applied
@@ -299,8 +331,8 @@ impl Gatherer {
     }
 }
 
-/// Messages that are in no batch yet. Those of a target go together, so that a report which was outdated while it waited is never
-/// applied: the longer the queue, the less each target costs.
+/// Messages that are in no batch yet. Those of a target go together, so that a report which was
+/// outdated while it waited is never applied: the longer the queue, the less each target costs.
 pub(super) struct Waiting {
     arriving: mpsc::Receiver<Message>,
     /// Targets, by their oldest message.
@@ -355,11 +387,24 @@ mod tests {
         ids::AgentId,
     };
 
-    fn message(target: u32, sequence: u64, pipeline: &str, progress: Progress, outbox: &Arc<Outbox>) -> Message {
+    fn message(
+        target: u32,
+        sequence: u64,
+        pipeline: &str,
+        progress: Progress,
+        outbox: &Arc<Outbox>,
+    ) -> Message {
         let origin = ReportOrigin { agent: AgentId("a".to_owned()), incarnation: 1, sequence };
         let pipeline = pipeline.parse().unwrap();
-        let report =
-            Report { pipeline, release: None, assigned_by: None, progress, serving: true, instances: Vec::new(), failure: None };
+        let report = Report {
+            pipeline,
+            release: None,
+            assigned_by: None,
+            progress,
+            serving: true,
+            instances: Vec::new(),
+            failure: None,
+        };
         let answer = PendingAck { outbox: Arc::clone(outbox), sequence, is_given: false };
         let permit = || Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
         Message { target, origin, reports: vec![report], answer, _credits: [permit(), permit()] }
@@ -373,31 +418,50 @@ mod tests {
         batch.add(message(1, 5, "shop", Progress::Failed, &outbox));
         batch.add(message(1, 4, "blog", Progress::Fetching, &outbox));
         let FleetAction::RecordReports { targets } = batch.action() else { panic!("not reports") };
-        let said = targets.iter().map(|said| (said.origin.sequence, said.reports[0].progress)).collect::<Vec<_>>();
+        let said = targets
+            .iter()
+            .map(|said| (said.origin.sequence, said.reports[0].progress))
+            .collect::<Vec<_>>();
         assert_eq!(said, [(4, Progress::Fetching), (6, Progress::Healthy)]);
         let (_applied_routes, no_gateway) = watch::channel(None);
-        AwaitedRoutes::new(no_gateway).applied(1, batch.messages.into_iter().map(|message| message.answer.accept()));
+        AwaitedRoutes::new(no_gateway)
+            .applied(1, batch.messages.into_iter().map(|message| message.answer.accept()));
         let pending = outbox.take().await;
-        assert_eq!((pending.acknowledged, pending.routed), (Some(6), Some(6)), "one answer says both");
+        assert_eq!(
+            (pending.acknowledged, pending.routed),
+            (Some(6), Some(6)),
+            "one answer says both"
+        );
     }
 
     #[tokio::test]
     async fn report_that_was_outdated_while_it_waited_is_in_no_batch() {
         let dir = tempfile::tempdir().unwrap();
-        let content = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
+        let content =
+            Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
         let (outbox, targets) = (Arc::new(Outbox::new(0)), 2 * BATCH_REPORTS_MAX);
         let (sender, receiver) = mpsc::channel(2 * targets);
         for (sequence, progress) in [(1, Progress::Starting), (2, Progress::Healthy)] {
-            (0..targets as u32).for_each(|target| sender.try_send(message(target, sequence, "shop", progress, &outbox)).unwrap());
+            (0..targets as u32).for_each(|target| {
+                sender.try_send(message(target, sequence, "shop", progress, &outbox)).unwrap()
+            });
         }
         drop(sender);
-        let (inbox, sessions) = (Arc::new(Mutex::new(Waiting::new(receiver))).lock_owned().await, Arc::new(SessionTable::new()));
+        let (inbox, sessions) = (
+            Arc::new(Mutex::new(Waiting::new(receiver))).lock_owned().await,
+            Arc::new(SessionTable::new()),
+        );
         let gatherer = Gatherer { inbox, content, sessions, pause_until: Instant::now() };
         let batches: Vec<Batch> = futures::stream::unfold(gatherer, Gatherer::next).collect().await;
-        let reports =
-            batches.iter().flat_map(|batch| &batch.reports).map(|((target, _), (_, report))| (*target, report.progress));
+        let reports = batches
+            .iter()
+            .flat_map(|batch| &batch.reports)
+            .map(|((target, _), (_, report))| (*target, report.progress));
         assert!(reports.eq((0..targets as u32).map(|target| (target, Progress::Healthy))));
-        assert_eq!(batches.iter().map(|batch| batch.messages.len()).collect::<Vec<_>>(), [targets; 2]);
+        assert_eq!(
+            batches.iter().map(|batch| batch.messages.len()).collect::<Vec<_>>(),
+            [targets; 2]
+        );
     }
 
     #[tokio::test]
@@ -416,7 +480,13 @@ mod tests {
                 let (answer, answered) = oneshot::channel();
                 self.0.send(answer).await.unwrap();
                 let (index, last_event) = (answered.await.unwrap(), EventSeq::default());
-                Ok(Outcome { subject: Subject::Cluster, created: Vec::new(), index, last_event, replayed: false })
+                Ok(Outcome {
+                    subject: Subject::Cluster,
+                    created: Vec::new(),
+                    index,
+                    last_event,
+                    replayed: false,
+                })
             })
         }
     }
@@ -424,7 +494,8 @@ mod tests {
     #[tokio::test]
     async fn two_commands_are_in_flight_and_are_acknowledged_in_order() {
         let dir = tempfile::tempdir().unwrap();
-        let content: Arc<dyn ContentStore> = Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
+        let content: Arc<dyn ContentStore> =
+            Arc::new(Embedded::open(dir.path(), EmbeddedOptions::default()).await.unwrap());
         let (sender, receiver) = mpsc::channel(8);
         let (held, mut commands) = mpsc::channel(8);
         let (_applied_routes, no_gateway) = watch::channel(None);
@@ -461,7 +532,8 @@ mod tests {
         let (inbox, receiver) = ReportsInbox::new();
         let outbox = Arc::new(Outbox::new(0));
         let send = async |sequence: u64, size: usize| {
-            let Message { target, origin, mut reports, .. } = message(1, sequence, "shop", Progress::Healthy, &outbox);
+            let Message { target, origin, mut reports, .. } =
+                message(1, sequence, "shop", Progress::Healthy, &outbox);
             reports[0].failure = Some(TargetFailure {
                 service: None,
                 reason: String::new(),
@@ -472,10 +544,15 @@ mod tests {
                 output_blob: None,
             });
             let credit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-            tokio::task::unconstrained(inbox.send(target, origin, reports, &outbox, credit)).now_or_never()
+            tokio::task::unconstrained(inbox.send(target, origin, reports, &outbox, credit))
+                .now_or_never()
         };
         for sequence in 0..20_000 {
-            assert_eq!(send(sequence, 0).await, Some(true), "a wave of a fleet waits here, not in its sessions");
+            assert_eq!(
+                send(sequence, 0).await,
+                Some(true),
+                "a wave of a fleet waits here, not in its sessions"
+            );
         }
         assert!(!inbox.is_overloaded());
         assert_eq!(send(20_000, WAITING_BYTES_MAX / 2).await, Some(true));

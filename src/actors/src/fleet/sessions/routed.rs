@@ -1,6 +1,6 @@
-//! Tells sessions when every gateway obeys routes that take their reports into account. There is no queue: each session is noted once and
-//! keeps what it waits for in its outbox, so that slow gateways do not delay any session. Knows nothing of gateways but the
-//! log index that they obey.
+//! Tells sessions when every gateway obeys routes that take their reports into account. There is no
+//! queue: each session is noted once and keeps what it waits for in its outbox, so that slow
+//! gateways do not delay any session. Knows nothing of gateways but the log index that they obey.
 
 use std::{
     collections::BTreeMap,
@@ -21,15 +21,20 @@ pub(super) struct AwaitedRoutes {
 }
 
 impl AwaitedRoutes {
-    /// Without a session that waits. `applied_routes` is the log index that all gateways obey; `None`: there is none to wait for.
+    /// Without a session that waits. `applied_routes` is the log index that all gateways obey;
+    /// `None`: there is none to wait for.
     pub fn new(applied_routes: watch::Receiver<Option<u64>>) -> Self {
         Self { sessions: Arc::default(), applied_routes }
     }
 
-    /// Tells these sessions that their messages are applied at `index`, and once gateways obey that, which may be now, that too.
+    /// Tells these sessions that their messages are applied at `index`, and once gateways obey
+    /// that, which may be now, that too.
     pub fn applied(&self, index: u64, messages: impl IntoIterator<Item = (Arc<Outbox>, u64)>) {
-        let are_routes_applied = self.applied_routes.borrow().is_none_or(|applied_routes| index <= applied_routes);
-        let waiting = messages.into_iter().filter(|(outbox, sequence)| outbox.applied(*sequence, index, are_routes_applied));
+        let are_routes_applied =
+            self.applied_routes.borrow().is_none_or(|applied_routes| index <= applied_routes);
+        let waiting = messages
+            .into_iter()
+            .filter(|(outbox, sequence)| outbox.applied(*sequence, index, are_routes_applied));
         let waiting: Vec<_> = waiting.map(|(outbox, _)| outbox).collect();
         if !waiting.is_empty() {
             self.lock().entry(index).or_default().extend(waiting);
@@ -52,7 +57,8 @@ impl AwaitedRoutes {
 
     fn notify(&self, applied_routes: Option<u64>) {
         let mut waiting = self.lock();
-        let covers = |index: u64| applied_routes.is_none_or(|applied_routes| index <= applied_routes);
+        let covers =
+            |index: u64| applied_routes.is_none_or(|applied_routes| index <= applied_routes);
         while let Some(first) = waiting.first_entry().filter(|first| covers(*first.key())) {
             for outbox in first.remove() {
                 if let Some(next) = outbox.routes_applied(applied_routes) {
@@ -99,7 +105,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn session_that_goes_on_reporting_is_noted_once_and_notified_of_its_first_and_its_newest_report() {
+    async fn session_that_goes_on_reporting_is_noted_once_and_notified_of_its_first_and_its_newest_report()
+     {
         let (applied_routes, watched) = watch::channel(Some(0));
         let awaited = AwaitedRoutes::new(watched);
         let outbox = Arc::new(Outbox::new(0));

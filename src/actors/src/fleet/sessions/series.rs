@@ -1,4 +1,5 @@
-//! The assessments of the bakes that this server watches as the leader, for charts. Knows nothing of what they mean.
+//! The assessments of the bakes that this server watches as the leader, for charts. Knows nothing
+//! of what they mean.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +39,11 @@ impl RunningSeries {
     /// The assessments so far. Empty if this server does not watch that bake.
     pub fn of(&self, key: &SeriesKey) -> Vec<SeriesPoint> {
         let points = lock(&self.0).get(&key.rollout).and_then(Weak::upgrade);
-        points.and_then(|points| lock(&points).get(&(key.service.clone(), key.region.clone())).cloned()).unwrap_or_default()
+        points
+            .and_then(|points| {
+                lock(&points).get(&(key.service.clone(), key.region.clone())).cloned()
+            })
+            .unwrap_or_default()
     }
 }
 

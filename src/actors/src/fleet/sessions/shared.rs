@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use tokio::sync::{Semaphore, watch};
 
-use super::{other_servers::OtherServers, reports::ReportsInbox, table::SessionTable, view::FleetView};
+use super::{
+    other_servers::OtherServers, reports::ReportsInbox, table::SessionTable, view::FleetView,
+};
 use crate::supervision::lease::Lease;
 use swell_raft::Node;
 

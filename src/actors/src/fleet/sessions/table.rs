@@ -1,4 +1,5 @@
-//! The agents' sessions of this server, in shards by target number, so that whoever looks for one does not wait for all others.
+//! The agents' sessions of this server, in shards by target number, so that whoever looks for one
+//! does not wait for all others.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -29,11 +30,12 @@ pub(super) const TICK: Duration = Duration::from_secs(1);
 /// Slots of the wheel: each session gets a heartbeat once a turn.
 const SLOTS: usize = (HEARTBEAT_EVERY.0 / 1000) as usize;
 
-/// So many sessions that were opened one after the other share a slot. They lie side by side in memory, the kernel's too, and most of the
-/// time of a heartbeat goes into fetching that memory.
+/// So many sessions that were opened one after the other share a slot. They lie side by side in
+/// memory, the kernel's too, and most of the time of a heartbeat goes into fetching that memory.
 const RUN_SESSIONS: u64 = 128;
 
-/// How long reports wait for changes of the desired state to be sent. An abort must not compete with what its first targets answer.
+/// How long reports wait for changes of the desired state to be sent. An abort must not compete
+/// with what its first targets answer.
 const SEEN_WITHIN: Duration = Duration::from_secs(2);
 
 /// Ticks of silence after which a session ends.
@@ -93,9 +95,15 @@ impl SessionTable {
         self.shard(target).other_agent(target, agent)
     }
 
-    /// Opens the session of an agent and returns its number; the same agent's session before it ends. `Err`: where another agent is that
-    /// serves the target.
-    pub fn open(&self, target: u32, agent: AgentId, address: IpAddr, outbox: Arc<Outbox>) -> Result<u64, IpAddr> {
+    /// Opens the session of an agent and returns its number; the same agent's session before it
+    /// ends. `Err`: where another agent is that serves the target.
+    pub fn open(
+        &self,
+        target: u32,
+        agent: AgentId,
+        address: IpAddr,
+        outbox: Arc<Outbox>,
+    ) -> Result<u64, IpAddr> {
         let mut shard = self.shard(target);
         if let Some(other) = shard.other_agent(target, &agent) {
             return Err(other);
@@ -139,9 +147,13 @@ impl SessionTable {
         }
     }
 
-    /// Tells the sessions of `targets` that their distribution plans may have changed. No report waits for that.
+    /// Tells the sessions of `targets` that their distribution plans may have changed. No report
+    /// waits for that.
     pub fn plan_changed(&self, targets: &RoaringBitmap) {
-        targets.iter().filter_map(|target| self.outbox(target)).for_each(|outbox| outbox.desired_changed());
+        targets
+            .iter()
+            .filter_map(|target| self.outbox(target))
+            .for_each(|outbox| outbox.desired_changed());
     }
 
     /// Waits until every session has looked at the changes of its desired state, but not for long.
@@ -149,10 +161,13 @@ impl SessionTable {
         timeout(SEEN_WITHIN, self.unseen.wait()).await.ok();
     }
 
-    /// The targets that have a session, and whose reports from before it are applied. Were they connected earlier, a rollout whose deadline
-    /// passed meanwhile would judge them by outdated reports.
+    /// The targets that have a session, and whose reports from before it are applied. Were they
+    /// connected earlier, a rollout whose deadline passed meanwhile would judge them by outdated
+    /// reports.
     pub fn connected(&self) -> RoaringBitmap {
-        self.shards.iter().fold(RoaringBitmap::new(), |targets, shard| targets | lock(shard).reported())
+        self.shards
+            .iter()
+            .fold(RoaringBitmap::new(), |targets, shard| targets | lock(shard).reported())
     }
 
     /// The outbox of a target's session, if it has one.
@@ -169,7 +184,8 @@ impl SessionTable {
         }
     }
 
-    /// Turns the wheel by one slot: its sessions are due a heartbeat, and those that were silent for too long end.
+    /// Turns the wheel by one slot: its sessions are due a heartbeat, and those that were silent
+    /// for too long end.
     pub fn turn(&self) {
         let now = self.now.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         for outbox in lock(&self.wheel[now as usize % SLOTS]).values() {
@@ -181,7 +197,9 @@ impl SessionTable {
         }
         if (now as usize).is_multiple_of(SLOTS) {
             for shard in &self.shards {
-                lock(shard).departed.retain(|_, departed| departed.at.elapsed() < TARGET_GRACE.as_duration());
+                lock(shard)
+                    .departed
+                    .retain(|_, departed| departed.at.elapsed() < TARGET_GRACE.as_duration());
             }
         }
     }
@@ -198,7 +216,8 @@ impl SessionTable {
 impl Shard {
     fn reported(&mut self) -> RoaringBitmap {
         let Self { sessions, connected, returning, .. } = self;
-        let has_reported = |target: &u32| sessions.get(target).is_none_or(|session| session.outbox.has_reported());
+        let has_reported =
+            |target: &u32| sessions.get(target).is_none_or(|session| session.outbox.has_reported());
         let reported: RoaringBitmap = returning.iter().filter(has_reported).collect();
         *returning -= reported;
         &*connected - &*returning
@@ -209,7 +228,8 @@ impl Shard {
             return (open.agent != *agent).then_some(open.address);
         }
         let departed = self.departed.get(&target)?;
-        let is_other = departed.agent != *agent && departed.at.elapsed() < TARGET_GRACE.as_duration();
+        let is_other =
+            departed.agent != *agent && departed.at.elapsed() < TARGET_GRACE.as_duration();
         is_other.then_some(departed.address)
     }
 }
@@ -241,10 +261,18 @@ mod tests {
         let again = table.open(9, agent("a"), address(1), outbox()).unwrap();
         assert!(first.is_ending());
         table.close(9, number);
-        assert_eq!(table.connected(), RoaringBitmap::from([9]), "the session that was replaced is not the target's any more");
+        assert_eq!(
+            table.connected(),
+            RoaringBitmap::from([9]),
+            "the session that was replaced is not the target's any more"
+        );
         table.close(9, again);
         assert!(table.outbox(9).is_none() && table.connected().is_empty());
-        assert_eq!(table.other_agent(9, &agent("b")), Some(address(1)), "the grace of a lost target is not over");
+        assert_eq!(
+            table.other_agent(9, &agent("b")),
+            Some(address(1)),
+            "the grace of a lost target is not over"
+        );
         assert_eq!(table.other_agent(9, &agent("a")), None);
     }
 
@@ -267,7 +295,8 @@ mod tests {
     #[test]
     fn wheel_spreads_sessions_evenly_and_keeps_none_that_was_replaced_or_closed() {
         let table = SessionTable::new();
-        let open = |target| table.open(target, agent("a"), address(1), Arc::new(Outbox::new(0))).unwrap();
+        let open =
+            |target| table.open(target, agent("a"), address(1), Arc::new(Outbox::new(0))).unwrap();
         let sizes = || table.wheel.each_ref().map(|slot| lock(slot).len() as u64);
         let replaced: Vec<u64> = (0..5000).map(open).collect();
         let numbers: Vec<u64> = (0..5000).map(open).collect();

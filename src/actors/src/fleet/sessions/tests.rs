@@ -16,7 +16,10 @@ use swell_model::{
     digest::Digest,
     fleet::{
         PortRange, Target, TargetInfo, connected,
-        observation::{Observation, Progress, Report, ReportOrigin, ReportsHash, TargetReports, observation_key},
+        observation::{
+            Observation, Progress, Report, ReportOrigin, ReportsHash, TargetReports,
+            observation_key,
+        },
     },
     ids::{AgentId, PipelineName},
     interfaces::{LinkClosed, Proposal, ProposeError, Proposer as _},
@@ -52,10 +55,12 @@ impl Server {
         let dir = tempfile::tempdir().unwrap();
         let node = Node::start(Options::new(dir.path().join("node"), 1)).await.unwrap();
         timeout(WAIT_MAX, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
-        let content = Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap();
+        let content =
+            Embedded::open(dir.path().join("content"), EmbeddedOptions::default()).await.unwrap();
         let gateways = GatewaySessions::new(gateway_grace, None);
         let threads = Threads::start("actors", 1).unwrap();
-        let (sessions, tasks) = Sessions::start_with(node.clone(), 1, Arc::new(content), gateways, &threads);
+        let (sessions, tasks) =
+            Sessions::start_with(node.clone(), 1, Arc::new(content), gateways, &threads);
         Self { node, sessions, tasks, _threads: threads, _dir: dir }
     }
 
@@ -64,7 +69,8 @@ impl Server {
         let ((mut sending, incoming), (outgoing, receiving)) = (mpsc::channel(8), mpsc::channel(8));
         sending.try_send(AgentToServer::Hello(hello)).unwrap();
         let sessions = self.sessions.clone();
-        let served = tokio::spawn(async move { sessions.agent(&mut link(incoming, outgoing)).await });
+        let served =
+            tokio::spawn(async move { sessions.agent(&mut link(incoming, outgoing)).await });
         Agent { sending, receiving, last: None, unchanged: BTreeSet::new(), served }
     }
 
@@ -72,7 +78,10 @@ impl Server {
     fn connect_gateway(&self, hello: GatewayHello) -> Gateway {
         let ((sending, incoming), (outgoing, receiving)) = (mpsc::channel(8), mpsc::channel(8));
         let sessions = self.sessions.clone();
-        let served = tokio::spawn(async move { sessions.gateway(hello, &mut link(incoming, outgoing)).await });
+        let served =
+            tokio::spawn(
+                async move { sessions.gateway(hello, &mut link(incoming, outgoing)).await },
+            );
         Gateway { sending, receiving, _served: AbortOnDropHandle::new(served) }
     }
 
@@ -117,7 +126,10 @@ impl Server {
 }
 
 /// A link over channels.
-fn link<In: Send + 'static, Out: Send + 'static>(incoming: mpsc::Receiver<In>, outgoing: mpsc::Sender<Out>) -> Link<In, Out> {
+fn link<In: Send + 'static, Out: Send + 'static>(
+    incoming: mpsc::Receiver<In>,
+    outgoing: mpsc::Sender<Out>,
+) -> Link<In, Out> {
     Link { incoming: incoming.boxed(), outgoing: Box::pin(outgoing.sink_map_err(|_| LinkClosed)) }
 }
 
@@ -134,7 +146,10 @@ struct Agent {
 impl Agent {
     /// The next frame that is no heartbeat; `None`: the session is over.
     async fn receive(&mut self) -> Option<ServerToAgent> {
-        let mut news = self.receiving.by_ref().filter(|frame| std::future::ready(*frame != ServerToAgent::Heartbeat));
+        let mut news = self
+            .receiving
+            .by_ref()
+            .filter(|frame| std::future::ready(*frame != ServerToAgent::Heartbeat));
         timeout(WAIT_MAX, news.next()).await.unwrap()
     }
 
@@ -159,7 +174,10 @@ impl Agent {
     }
 
     async fn report(&mut self, sequence: u64, progress: Progress) {
-        self.sending.send(AgentToServer::Report { sequence, reports: vec![report(progress)] }).await.unwrap();
+        self.sending
+            .send(AgentToServer::Report { sequence, reports: vec![report(progress)] })
+            .await
+            .unwrap();
     }
 
     /// Waits until the session is over and nobody is left in its place.
@@ -180,7 +198,11 @@ impl Gateway {
     /// The state version of the next routes that it is sent.
     async fn routes(&mut self) -> StateVersion {
         let mut routes = self.receiving.by_ref().filter_map(|message| {
-            std::future::ready(if let ServerToGateway::Routes(update) = message { Some(update.to) } else { None })
+            std::future::ready(if let ServerToGateway::Routes(update) = message {
+                Some(update.to)
+            } else {
+                None
+            })
         });
         timeout(WAIT_MAX, routes.next()).await.unwrap().unwrap()
     }
@@ -190,7 +212,11 @@ fn hello(agent: &str, number: u32) -> AgentHello {
     let first = 20_000 + 100 * number as u16;
     AgentHello {
         version: PROTOCOL_VERSION,
-        info: TargetInfo { ports: PortRange { first, last: first + 99 }, address: [127, 0, 0, 1].into(), ..info(number) },
+        info: TargetInfo {
+            ports: PortRange { first, last: first + 99 },
+            address: [127, 0, 0, 1].into(),
+            ..info(number)
+        },
         agent: AgentId(agent.to_owned()),
         incarnation: 1,
         following: StateVersion::default(),
@@ -206,7 +232,15 @@ fn shop() -> PipelineName {
 }
 
 fn report(progress: Progress) -> Report {
-    Report { pipeline: shop(), release: None, assigned_by: None, progress, serving: true, instances: Vec::new(), failure: None }
+    Report {
+        pipeline: shop(),
+        release: None,
+        assigned_by: None,
+        progress,
+        serving: true,
+        instances: Vec::new(),
+        failure: None,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -215,8 +249,10 @@ async fn second_agent_of_a_name_is_refused_and_the_same_agent_replaces_its_sessi
     let mut first = server.connect(hello("a", 1));
     assert!(first.welcome().await, "neither knows a report");
     first.desired().await;
-    let mut second =
-        server.connect(AgentHello { info: TargetInfo { address: [10, 0, 0, 9].into(), ..info(1) }, ..hello("b", 1) });
+    let mut second = server.connect(AgentHello {
+        info: TargetInfo { address: [10, 0, 0, 9].into(), ..info(1) },
+        ..hello("b", 1)
+    });
     let by = [127, 0, 0, 1].into();
     assert_eq!(second.receive().await, Some(ServerToAgent::Refused(Refusal::NameInUse { by })));
     assert_eq!(server.targets()[0].info.address, by, "gateways are not led astray");
@@ -226,14 +262,21 @@ async fn second_agent_of_a_name_is_refused_and_the_same_agent_replaces_its_sessi
     assert_eq!(first.receive().await, None, "a session that was replaced ends");
     again.leave().await;
     let mut heir = server.connect(hello("b", 1));
-    assert_eq!(heir.receive().await, Some(ServerToAgent::Refused(Refusal::NameInUse { by })), "the grace is not over");
+    assert_eq!(
+        heir.receive().await,
+        Some(ServerToAgent::Refused(Refusal::NameInUse { by })),
+        "the grace is not over"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn agent_of_another_version_or_with_a_used_address_is_refused() {
     let server = Server::start().await;
     let mut old = server.connect(AgentHello { version: 1, ..hello("a", 1) });
-    assert_eq!(old.receive().await, Some(ServerToAgent::Refused(Refusal::Version { server: PROTOCOL_VERSION })));
+    assert_eq!(
+        old.receive().await,
+        Some(ServerToAgent::Refused(Refusal::Version { server: PROTOCOL_VERSION }))
+    );
     let mut first = server.connect(hello("a", 1));
     first.welcome().await;
     first.desired().await;
@@ -254,7 +297,11 @@ async fn what_the_agent_knows_is_not_sent_again() {
     let desired = agent.desired().await;
     agent.report(1, Progress::Healthy).await;
     assert_eq!(agent.receive().await, Some(ServerToAgent::Acknowledged { sequence: 1 }));
-    assert_eq!(agent.receive().await, Some(ServerToAgent::Routed { sequence: 1 }), "there is no gateway to wait for");
+    assert_eq!(
+        agent.receive().await,
+        Some(ServerToAgent::Routed { sequence: 1 }),
+        "there is no gateway to wait for"
+    );
     agent.leave().await;
 
     let mut reports_hash = ReportsHash::default();
@@ -265,15 +312,28 @@ async fn what_the_agent_knows_is_not_sent_again() {
         }
     };
     timeout(WAIT_MAX, is_shown).await.unwrap();
-    let known =
-        AgentHello { following: desired.state_version, desired_hash: Some(desired.hash()), reports_hash, ..hello("a", 1) };
+    let known = AgentHello {
+        following: desired.state_version,
+        desired_hash: Some(desired.hash()),
+        reports_hash,
+        ..hello("a", 1)
+    };
     let mut agent = server.connect(known.clone());
     assert!(agent.welcome().await, "its report is applied");
     agent.report(1, Progress::Failed).await;
     let next = agent.receive().await;
-    assert_eq!(next, Some(ServerToAgent::Acknowledged { sequence: 1 }), "no desired state before it: it is the same");
-    let kept: Observation = server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
-    assert_eq!(kept.report, report(Progress::Healthy), "a message that was applied changes nothing when it is repeated");
+    assert_eq!(
+        next,
+        Some(ServerToAgent::Acknowledged { sequence: 1 }),
+        "no desired state before it: it is the same"
+    );
+    let kept: Observation =
+        server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
+    assert_eq!(
+        kept.report,
+        report(Progress::Healthy),
+        "a message that was applied changes nothing when it is repeated"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -288,7 +348,10 @@ async fn agent_that_follows_a_later_state_than_the_cluster_had_is_refused_until_
         other => panic!("not refused: {other:?}"),
     }
     assert_eq!(server.targets().len(), 0, "nothing is recorded of an agent that is refused");
-    let begin = Proposal::new(ClusterAction::BeginGeneration { generation: 2 }, Principal::new(Role::Admin, "ada"));
+    let begin = Proposal::new(
+        ClusterAction::BeginGeneration { generation: 2 },
+        Principal::new(Role::Admin, "ada"),
+    );
     let began = server.node.propose(begin).await.unwrap();
     server.sessions.agents.view.shows(began.last_event.index).await;
     let mut agent = server.connect(ahead);
@@ -309,9 +372,16 @@ async fn agent_from_a_server_that_was_ahead_is_sent_its_desired_state_once_this_
     }
     let later = server.apply(FleetAction::Join { info: hello("b", 2).info }).await.unwrap();
     let following = StateVersion { cluster: 1, index: later.last_event.index };
-    let mut agent = server.connect(AgentHello { following, desired_hash: Some(Digest::of(b"bad release")), ..hello("a", 1) });
+    let mut agent = server.connect(AgentHello {
+        following,
+        desired_hash: Some(Digest::of(b"bad release")),
+        ..hello("a", 1)
+    });
     agent.welcome().await;
-    assert!(timeout(Duration::from_millis(100), agent.receive()).await.is_err(), "an older state is not sent");
+    assert!(
+        timeout(Duration::from_millis(100), agent.receive()).await.is_err(),
+        "an older state is not sent"
+    );
     tokio::select! {
         desired = agent.desired() => assert!(desired.state_version >= following),
         _ = shared.view.follow(server.node.clone(), Arc::clone(&shared.sessions)) => panic!("the node stopped"),
@@ -324,7 +394,8 @@ async fn heartbeat_takes_the_place_of_nothing_that_waits_with_it() {
     let ((mut sending, incoming), (outgoing, mut receiving)) = (mpsc::channel(8), mpsc::channel(8));
     sending.try_send(AgentToServer::Hello(hello("a", 1))).unwrap();
     let mut link = link(incoming, outgoing);
-    // In one task with the agent, so that the session does not run between two changes of its outbox.
+    // In one task with the agent, so that the session does not run between two changes of its
+    // outbox.
     let session = agent::serve(&server.sessions.agents, &mut link);
     let agent = async {
         while !matches!(receiving.next().await, Some(ServerToAgent::Desired(_))) {}
@@ -348,7 +419,11 @@ async fn presence_follows_sessions() {
     agent.welcome().await;
     server.recorded([0]).await;
     // What the leader took away is recorded again.
-    let cleared = FleetAction::RecordPresence { server: 1, connected: Default::default(), disconnected: [0].into() };
+    let cleared = FleetAction::RecordPresence {
+        server: 1,
+        connected: Default::default(),
+        disconnected: [0].into(),
+    };
     server.node.propose(Proposal::new(cleared, Principal::system("leader"))).await.unwrap();
     server.recorded([]).await;
     server.recorded([0]).await;
@@ -361,7 +436,8 @@ async fn returning_target_counts_as_connected_once_its_waiting_reports_are_appli
     let server = Server::start().await;
     let mut reports_hash = ReportsHash::default();
     reports_hash.add(&report(Progress::Healthy));
-    let mut late = server.connect(AgentHello { reports_hash, reports_sequence: 3, ..hello("a", 1) });
+    let mut late =
+        server.connect(AgentHello { reports_hash, reports_sequence: 3, ..hello("a", 1) });
     assert!(!late.welcome().await);
     late.desired().await;
     let mut other = server.connect(hello("b", 2));
@@ -369,25 +445,33 @@ async fn returning_target_counts_as_connected_once_its_waiting_reports_are_appli
     server.recorded([1]).await;
     late.report(2, Progress::Starting).await;
     assert_eq!(late.receive().await, Some(ServerToAgent::Acknowledged { sequence: 2 }));
-    assert_eq!(server.sessions.agents.sessions.connected(), [1].into(), "it was under way before, and is outdated");
+    assert_eq!(
+        server.sessions.agents.sessions.connected(),
+        [1].into(),
+        "it was under way before, and is outdated"
+    );
     late.report(3, Progress::Healthy).await;
     server.recorded([0, 1]).await;
-    let kept: Observation = server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
+    let kept: Observation =
+        server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
     assert_eq!(kept.report, report(Progress::Healthy));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_ran_on_a_replaced_machine_is_recorded_as_stopped_before_the_new_one_counts_as_connected() {
+async fn what_ran_on_a_replaced_machine_is_recorded_as_stopped_before_the_new_one_counts_as_connected()
+ {
     let server = Server::start().await;
     server.apply(FleetAction::Join { info: hello("a", 1).info }).await.unwrap();
     let origin = ReportOrigin { agent: AgentId("a".into()), incarnation: 1, sequence: 1 };
-    let targets = vec![TargetReports { target: 0, origin, reports: vec![report(Progress::Healthy)] }];
+    let targets =
+        vec![TargetReports { target: 0, origin, reports: vec![report(Progress::Healthy)] }];
     server.apply(FleetAction::RecordReports { targets }).await.unwrap();
     server.sessions.agents.view.shows(server.node.view().applied()).await;
     let mut new = server.connect(hello("b", 1));
     assert!(!new.welcome().await);
     server.recorded([0]).await;
-    let kept: Observation = server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
+    let kept: Observation =
+        server.node.view().get(&observation_key(&"shop".parse().unwrap(), 0)).unwrap().unwrap();
     assert_eq!((kept.report.progress, kept.report.serving), (Progress::Stopped, false));
 }
 
@@ -398,15 +482,24 @@ async fn desired_state_is_sent_only_to_targets_that_it_concerns() {
     agent.welcome().await;
     agent.desired().await;
     let name = "production".parse().unwrap();
-    let action = EnvironmentAction::Create { name, selector: Default::default(), policy: Default::default() };
+    let action = EnvironmentAction::Create {
+        name,
+        selector: Default::default(),
+        policy: Default::default(),
+    };
     server.node.propose(Proposal::new(action, Principal::system("test"))).await.unwrap();
     agent.report(1, Progress::Healthy).await;
     let next = agent.receive().await;
-    assert_eq!(next, Some(ServerToAgent::Acknowledged { sequence: 1 }), "it joined an environment in which nothing runs");
+    assert_eq!(
+        next,
+        Some(ServerToAgent::Acknowledged { sequence: 1 }),
+        "it joined an environment in which nothing runs"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_grace_and_reports_never() {
+async fn gateway_that_reconnects_and_never_confirms_delays_departures_for_its_grace_and_reports_never()
+ {
     let server = Arc::new(Server::start_with(Duration::from_secs(2)).await);
     let outdated = server.outdated_gateway().await;
     let mut first = server.connect_gateway(outdated.clone());
@@ -455,8 +548,14 @@ async fn slow_gateway_keeps_departures_waiting_until_it_confirms() {
     agent.welcome().await;
     agent.desired().await;
     for sequence in 1..=3 {
-        agent.report(sequence, [Progress::Healthy, Progress::Fetching][sequence as usize % 2]).await;
-        assert_eq!(agent.receive().await, Some(ServerToAgent::Acknowledged { sequence }), "and not yet routed");
+        agent
+            .report(sequence, [Progress::Healthy, Progress::Fetching][sequence as usize % 2])
+            .await;
+        assert_eq!(
+            agent.receive().await,
+            Some(ServerToAgent::Acknowledged { sequence }),
+            "and not yet routed"
+        );
     }
     gateway.sending.send(GatewayToServer::Routed { state_version }).await.unwrap();
     let mut routed = 0;
@@ -482,7 +581,11 @@ async fn agent_whose_target_is_removed_joins_anew() {
     // As if it had connected just now: its presence is not recorded yet.
     while server.apply(remove()).await.is_err() {
         server
-            .apply(FleetAction::RecordPresence { server: 1, connected: Default::default(), disconnected: [0].into() })
+            .apply(FleetAction::RecordPresence {
+                server: 1,
+                connected: Default::default(),
+                disconnected: [0].into(),
+            })
             .await
             .unwrap();
     }
@@ -504,7 +607,10 @@ async fn lost_target_that_returns_to_a_used_address_is_refused() {
     server.recorded([]).await;
     let lost = server.apply(FleetAction::DeclareLost { targets: [0].into() }).await.unwrap();
     server.sessions.agents.view.shows(lost.last_event.index).await;
-    let heir = || AgentHello { info: TargetInfo { name: info(2).name, ..hello("a", 1).info }, ..hello("b", 2) };
+    let heir = || AgentHello {
+        info: TargetInfo { name: info(2).name, ..hello("a", 1).info },
+        ..hello("b", 2)
+    };
     let mut second = server.connect(heir());
     second.welcome().await;
     second.desired().await;

@@ -1,11 +1,17 @@
-//! Keeps long output of failed instances out of the log of commands: its end stays in the report, the whole goes to the content store.
+//! Keeps long output of failed instances out of the log of commands: its end stays in the report,
+//! the whole goes to the content store.
 
 use swell_artifacts::store::{ContentStore, stream_of};
 use swell_model::fleet::observation::{FAILURE_OUTPUT_BYTES_MAX, Report};
 
-/// Leaves the end of a long output in `report`. Where the store fails, the rest is lost and the report goes on.
+/// Leaves the end of a long output in `report`. Where the store fails, the rest is lost and the
+/// report goes on.
 pub(super) async fn trim_output(report: &mut Report, content: &dyn ContentStore) {
-    let Some(failure) = report.failure.as_mut().filter(|failure| failure.output.len() > FAILURE_OUTPUT_BYTES_MAX) else { return };
+    let Some(failure) =
+        report.failure.as_mut().filter(|failure| failure.output.len() > FAILURE_OUTPUT_BYTES_MAX)
+    else {
+        return;
+    };
     let whole = std::mem::take(&mut failure.output);
     let mut from = whole.len() - FAILURE_OUTPUT_BYTES_MAX;
     while !whole.is_char_boundary(from) {
@@ -17,6 +23,8 @@ pub(super) async fn trim_output(report: &mut Report, content: &dyn ContentStore)
     }
     match content.put(stream_of(whole.into_bytes()), None).await {
         Ok(stored) => failure.output_blob = Some(stored.digest),
-        Err(error) => tracing::warn!(pipeline = %report.pipeline, %error, "failed to store the output of a failed instance"),
+        Err(error) => {
+            tracing::warn!(pipeline = %report.pipeline, %error, "failed to store the output of a failed instance")
+        }
     }
 }

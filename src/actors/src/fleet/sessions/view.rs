@@ -1,5 +1,5 @@
-//! What sessions read of state: projections kept up to date by one task that follows the change feed and tells the sessions whose desired
-//! state may have changed.
+//! What sessions read of state: projections kept up to date by one task that follows the change
+//! feed and tells the sessions whose desired state may have changed.
 
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -33,9 +33,11 @@ pub(super) struct Projections {
 
 impl Projections {
     fn from_view(view: &View) -> Result<Self, TablesError> {
-        let (targets, assignments) = (Targets::from_tables(view)?, Assignments::from_tables(view, view.applied())?);
+        let (targets, assignments) =
+            (Targets::from_tables(view)?, Assignments::from_tables(view, view.applied())?);
         let presence = Presence::from_tables(view)?;
-        let fleet = Fleet { targets: &targets, assignments: &assignments, connected: presence.connected() };
+        let fleet =
+            Fleet { targets: &targets, assignments: &assignments, connected: presence.connected() };
         let distribution = Distribution::from_tables(view, fleet)?;
         Ok(Self {
             targets,
@@ -51,7 +53,8 @@ impl Projections {
     /// The plan of `target`. None if its agent takes no part in distribution.
     pub fn distribution_plan(&self, target: u32) -> Option<DistributionPlan> {
         let Self { targets, assignments, presence, .. } = self;
-        self.distribution.plan(target, Fleet { targets, assignments, connected: presence.connected() })
+        self.distribution
+            .plan(target, Fleet { targets, assignments, connected: presence.connected() })
     }
 }
 
@@ -85,9 +88,13 @@ impl FleetView {
             let index = match item {
                 FeedItem::StartOver(view) => {
                     let index = view.applied();
-                    let Some(built) = blocking(move || Projections::from_view(&view)).await else { return Ok(()) };
-                    let former =
-                        std::mem::replace(&mut *self.projections.write().unwrap_or_else(PoisonError::into_inner), built?);
+                    let Some(built) = blocking(move || Projections::from_view(&view)).await else {
+                        return Ok(());
+                    };
+                    let former = std::mem::replace(
+                        &mut *self.projections.write().unwrap_or_else(PoisonError::into_inner),
+                        built?,
+                    );
                     // Freeing the records of a large fleet takes long.
                     tokio::task::spawn_blocking(move || drop(former));
                     sessions.for_each(|outbox| outbox.desired_changed());
@@ -103,18 +110,37 @@ impl FleetView {
         Ok(())
     }
 
-    fn update(&self, batch: &AppliedBatch, node: &Node, sessions: &SessionTable) -> Result<(), TablesError> {
+    fn update(
+        &self,
+        batch: &AppliedBatch,
+        node: &Node,
+        sessions: &SessionTable,
+    ) -> Result<(), TablesError> {
         let (assigned, planned) = {
             let mut projections = self.projections.write().unwrap_or_else(PoisonError::into_inner);
-            let Projections { targets, assignments, observations, presence, distribution, tasks, flags } = &mut *projections;
+            let Projections {
+                targets,
+                assignments,
+                observations,
+                presence,
+                distribution,
+                tasks,
+                flags,
+            } = &mut *projections;
             targets.update(batch);
             observations.update(batch);
             let (moved, state) = (presence.update(batch), node.view());
             let assigned = assignments.update(batch, &state)?;
             let fleet = Fleet { targets, assignments, connected: presence.connected() };
-            (assigned, distribution.update(batch, moved, &state, fleet)? | tasks.update(batch) | flags.update(batch, &state)?)
+            (
+                assigned,
+                distribution.update(batch, moved, &state, fleet)?
+                    | tasks.update(batch)
+                    | flags.update(batch, &state)?,
+            )
         };
-        // In this order, so that an abort reaches the canary before the whole fleet learns that it can stop fetching.
+        // In this order, so that an abort reaches the canary before the whole fleet learns that it
+        // can stop fetching.
         sessions.desired_changed(&assigned);
         sessions.plan_changed(&(planned - assigned));
         Ok(())

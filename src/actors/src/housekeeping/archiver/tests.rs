@@ -38,7 +38,8 @@ const DIR: &str = "SWELL_TEST_ARCHIVER_DIR";
 const BUILDS: u64 = 12;
 
 /// Everything is due as soon as time has moved on.
-const AT_ONCE: ArchiveSettings = ArchiveSettings { events_kept: Millis(0), events_at_once: 5, wait: Millis(0) };
+const AT_ONCE: ArchiveSettings =
+    ArchiveSettings { events_kept: Millis(0), events_at_once: 5, wait: Millis(0) };
 
 struct Server {
     node: Node,
@@ -48,9 +49,16 @@ struct Server {
 impl Server {
     async fn start(dir: &Path) -> Self {
         let node = Node::start(Options::new(dir.join("data"), 1)).await.unwrap();
-        tokio::time::timeout(SOON, node.leadership().wait_for(|now| now.is_leader)).await.unwrap().unwrap();
+        tokio::time::timeout(SOON, node.leadership().wait_for(|now| now.is_leader))
+            .await
+            .unwrap()
+            .unwrap();
         // What is named by nobody may be deleted at once.
-        let options = EmbeddedOptions { lease: Millis(0), tombstone: Millis(0), ..EmbeddedOptions::default() };
+        let options = EmbeddedOptions {
+            lease: Millis(0),
+            tombstone: Millis(0),
+            ..EmbeddedOptions::default()
+        };
         let content = Arc::new(Embedded::open(dir.join("content"), options).await.unwrap());
         Self { node, content }
     }
@@ -82,7 +90,9 @@ impl Server {
                 again: false,
                 resources: Resources::default(),
             };
-            let Subject::Build(build) = self.apply(request).await.subject else { panic!("not a build") };
+            let Subject::Build(build) = self.apply(request).await.subject else {
+                panic!("not a build")
+            };
             self.apply(BuildAction::Cancel { build, why: None }).await;
         });
         join_all(builds).await;
@@ -90,7 +100,8 @@ impl Server {
 
     /// Archives until nothing is due.
     async fn archive(&self) {
-        let mut archiver = Archiver::new(Arc::new(self.node.clone()), Arc::clone(&self.content), AT_ONCE);
+        let mut archiver =
+            Archiver::new(Arc::new(self.node.clone()), Arc::clone(&self.content), AT_ONCE);
         let propose = |action: Action| -> BoxFuture<'_, _> {
             Box::pin(self.node.propose(Proposal::new(action, Principal::system("archiver"))))
         };
@@ -98,20 +109,28 @@ impl Server {
     }
 
     fn roots(&self, kind: ArchiveKind) -> Vec<SegmentSummary> {
-        segments_of(&self.node.view(), kind).unwrap().into_iter().map(|segment| segment.summary).collect()
+        segments_of(&self.node.view(), kind)
+            .unwrap()
+            .into_iter()
+            .map(|segment| segment.summary)
+            .collect()
     }
 
     fn reader(&self) -> SegmentReader {
         SegmentReader::new(Arc::clone(&self.content), Limits::of_background_work())
     }
 
-    /// Every build is in state or in the archive, once; every event is in the event log or in the archive, once, as one chain.
+    /// Every build is in state or in the archive, once; every event is in the event log or in the
+    /// archive, once, as one chain.
     async fn assert_complete(&self) {
         let view = self.node.view();
         let cluster = Cluster::load(&view).unwrap();
         let order = Order::Number { pipeline: None, before: u64::MAX };
         let roots = self.roots(ArchiveKind::Builds);
-        let archived = records::page::<Build>(&mut self.reader(), roots, &order, 10_000).await.unwrap().records;
+        let archived = records::page::<Build>(&mut self.reader(), roots, &order, 10_000)
+            .await
+            .unwrap()
+            .records;
         let live: Vec<Build> = view.scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();
         let mut numbers: Vec<u64> = archived.iter().chain(&live).map(|build| build.id.0).collect();
         numbers.sort_unstable();
@@ -121,7 +140,8 @@ impl Server {
         let mut cursor = EventSeq::default();
         while cursor < cluster.events_archived_to {
             let roots = self.roots(ArchiveKind::Events);
-            let read = events_after(&mut self.reader(), roots, cursor, Wanted::All, 100).await.unwrap();
+            let read =
+                events_after(&mut self.reader(), roots, cursor, Wanted::All, 100).await.unwrap();
             assert!(read.up_to > cursor, "events after {cursor} are missing");
             cursor = read.up_to;
             events.extend(read.events);
@@ -150,11 +170,21 @@ async fn child() {
     server.node.shutdown().await.unwrap();
 }
 
-/// Runs the archiver in a process that dies at `point`, or that ends by itself; says whether it died.
+/// Runs the archiver in a process that dies at `point`, or that ends by itself; says whether it
+/// died.
 async fn archive_in_child(dir: &Path, point: Option<&str>) -> bool {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "archiver::tests::child", "--ignored", "--nocapture", "--test-threads=1"]);
-    command.env(DIR, dir).env_remove("SWELL_CRASH_AT").envs(point.map(|point| ("SWELL_CRASH_AT", point)));
+    command.args([
+        "--exact",
+        "archiver::tests::child",
+        "--ignored",
+        "--nocapture",
+        "--test-threads=1",
+    ]);
+    command
+        .env(DIR, dir)
+        .env_remove("SWELL_CRASH_AT")
+        .envs(point.map(|point| ("SWELL_CRASH_AT", point)));
     command.stdin(Stdio::null()).stdout(Stdio::null());
     let status = tokio::task::spawn_blocking(move || command.status().unwrap()).await.unwrap();
     match (status.success(), status.signal()) {
@@ -197,7 +227,11 @@ async fn archiver_killed_at_any_step_loses_and_doubles_nothing() {
     let server = Server::start(dir.path()).await;
     server.assert_complete().await;
     let live: Vec<Build> = server.node.view().scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap();
-    assert!(live.len() <= points.len(), "all but the latest of each round is archived: {}", live.len());
+    assert!(
+        live.len() <= points.len(),
+        "all but the latest of each round is archived: {}",
+        live.len()
+    );
     server.node.shutdown().await.unwrap();
 }
 
@@ -211,22 +245,34 @@ async fn segments_are_merged_and_the_sweep_keeps_what_state_names_through_lists(
         server.archive().await;
     }
     let (builds, events) = (server.roots(ArchiveKind::Builds), server.roots(ArchiveKind::Events));
-    assert!(builds.len() < 32 && builds.iter().all(|segment| !segment.is_index), "{}", builds.len());
+    assert!(
+        builds.len() < 32 && builds.iter().all(|segment| !segment.is_index),
+        "{}",
+        builds.len()
+    );
     assert!(events.len() < 64 && events.iter().any(|segment| segment.is_index), "{}", events.len());
     server.assert_complete().await;
-    assert!(sweep_unnamed(&server.node, &server.content, Millis(0)).await.unwrap() >= 32, "those that were merged");
+    assert!(
+        sweep_unnamed(&server.node, &server.content, Millis(0)).await.unwrap() >= 32,
+        "those that were merged"
+    );
     server.assert_complete().await;
     let found: Option<Build> = records::find(&mut server.reader(), builds, None, 7).await.unwrap();
     assert_eq!(found.unwrap().id, BuildId(7));
 
     let list = events.iter().find(|segment| segment.is_index).unwrap();
     server.content.delete(list.digest).await.unwrap();
-    let stored =
-        |page: Vec<swell_artifacts::store::Stored>| page.into_iter().map(|stored| stored.digest).collect::<BTreeSet<_>>();
+    let stored = |page: Vec<swell_artifacts::store::Stored>| {
+        page.into_iter().map(|stored| stored.digest).collect::<BTreeSet<_>>()
+    };
     let before = stored(server.content.list(None, 10_000).await.unwrap());
     let swept = sweep_unnamed(&server.node, &server.content, Millis(0)).await;
     assert!(matches!(swept, Err(SweepError::Archive(_))), "{swept:?}");
-    assert_eq!(stored(server.content.list(None, 10_000).await.unwrap()), before, "it is not known what the list named");
+    assert_eq!(
+        stored(server.content.list(None, 10_000).await.unwrap()),
+        before,
+        "it is not known what the list named"
+    );
     server.node.shutdown().await.unwrap();
 }
 
@@ -257,22 +303,40 @@ async fn archive_goes_on_after_a_gap_that_is_still_there_at_the_second_try() {
     holed.skip_to(all[2].seq).unwrap();
     holed.append(&all[3..]).unwrap();
     holed.show_up_to(holed.last_written().unwrap());
-    let mut archiver = Archiver::new(Arc::new(WithEvents(server.node.clone(), holed)), Arc::clone(&server.content), AT_ONCE);
-    let propose = |action: Action| -> BoxFuture<'_, _> { Box::pin(async { Ok(server.apply(action).await) }) };
+    let mut archiver = Archiver::new(
+        Arc::new(WithEvents(server.node.clone(), holed)),
+        Arc::clone(&server.content),
+        AT_ONCE,
+    );
+    let propose =
+        |action: Action| -> BoxFuture<'_, _> { Box::pin(async { Ok(server.apply(action).await) }) };
 
     assert!(archiver.seal_events(&propose).await.unwrap());
-    assert!(matches!(archiver.seal_events(&propose).await, Err(ArchiveError::Events(EventsError::Gone { .. }))));
+    assert!(matches!(
+        archiver.seal_events(&propose).await,
+        Err(ArchiveError::Events(EventsError::Gone { .. }))
+    ));
     archiver.seal_events_at = None;
     assert!(archiver.seal_events(&propose).await.unwrap());
 
     let roots = server.roots(ArchiveKind::Events);
-    let archived = events_after(&mut server.reader(), roots, EventSeq::default(), Wanted::All, 100).await.unwrap().events;
+    let archived = events_after(&mut server.reader(), roots, EventSeq::default(), Wanted::All, 100)
+        .await
+        .unwrap()
+        .events;
     assert_eq!(archived, [&all[..1], &all[3..8]].concat());
-    assert_eq!(follow_chain(Digest::default(), &archived), Err(all[3].seq), "the audit shows the loss");
+    assert_eq!(
+        follow_chain(Digest::default(), &archived),
+        Err(all[3].seq),
+        "the audit shows the loss"
+    );
     let mut losses = server.node.events().range(all[7].seq, 1000).unwrap();
     losses.retain(|event| event.kind == EventKind::ClusterEventsLost);
     let [loss] = &losses[..] else { panic!("not one event of the loss: {losses:?}") };
     assert!(loss.is_audited());
-    assert_eq!([&loss.data[&DataKey::After], &loss.data[&DataKey::UpTo]], [&all[0].seq.to_string(), &all[2].seq.to_string()]);
+    assert_eq!(
+        [&loss.data[&DataKey::After], &loss.data[&DataKey::UpTo]],
+        [&all[0].seq.to_string(), &all[2].seq.to_string()]
+    );
     server.node.shutdown().await.unwrap();
 }

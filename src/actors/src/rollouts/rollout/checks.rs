@@ -1,5 +1,5 @@
-//! Takes the readings for the checks of a rollout's present step: the measurements of gateways, and the answers of HTTP and Prometheus
-//! gates. What they mean is for `model::rollout::checks` to say.
+//! Takes the readings for the checks of a rollout's present step: the measurements of gateways, and
+//! the answers of HTTP and Prometheus gates. What they mean is for `model::rollout::checks` to say.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,8 @@ use swell_model::{
     units::Millis,
 };
 
-/// Time between two readings. Half the time between a gateway's reports, so that none waits for long.
+/// Time between two readings. Half the time between a gateway's reports, so that none waits for
+/// long.
 pub(super) const READ_EVERY: Duration = Duration::from_millis(500);
 
 /// The most points of a series, which is enough for a chart.
@@ -37,7 +38,11 @@ pub(super) struct Checks {
 
 impl Checks {
     /// Starts the gates of the present step of `rollout`, which has been watched for `elapsed`.
-    pub fn start(context: &LeaderContext, rollout: &RolloutHead, elapsed: Millis) -> Result<Self, TablesError> {
+    pub fn start(
+        context: &LeaderContext,
+        rollout: &RolloutHead,
+        elapsed: Millis,
+    ) -> Result<Self, TablesError> {
         let gates = GateTasks::start(context, rollout, elapsed)?;
         Ok(Self {
             stage: Stage::of(rollout),
@@ -48,21 +53,31 @@ impl Checks {
         })
     }
 
-    /// Takes the readings, unless it has just done so, and returns the action that follows from them. `now` is of a monotonic clock.
+    /// Takes the readings, unless it has just done so, and returns the action that follows from
+    /// them. `now` is of a monotonic clock.
     pub async fn next(
         &mut self,
         context: &LeaderContext,
         rollout: &RolloutHead,
         (elapsed, now): (Millis, Millis),
     ) -> Result<Option<RolloutAction>, TablesError> {
-        if self.read_at.is_some_and(|at| Millis(now.0.saturating_sub(at.0)).as_duration() < READ_EVERY / 2) {
+        if self
+            .read_at
+            .is_some_and(|at| Millis(now.0.saturating_sub(at.0)).as_duration() < READ_EVERY / 2)
+        {
             return Ok(None);
         }
         self.gates.retain(&rollout.pending);
-        let readings = Readings { traffic: self.read_traffic(context, rollout, now).await?, gates: self.gates.readings() };
+        let readings = Readings {
+            traffic: self.read_traffic(context, rollout, now).await?,
+            gates: self.gates.readings(),
+        };
         let mut action = next_check(&context.node.view(), rollout, elapsed, &readings)?;
         self.read_at = action.is_none().then_some(now);
-        if let Some(RolloutAction::RecordVerdict { evidence: Evidence::Traffic(evidence), .. }) = &mut action {
+        if let Some(RolloutAction::RecordVerdict {
+            evidence: Evidence::Traffic(evidence), ..
+        }) = &mut action
+        {
             evidence.series = self.store_series(context, evidence);
         }
         Ok(action)
@@ -74,14 +89,19 @@ impl Checks {
         rollout: &RolloutHead,
         now: Millis,
     ) -> Result<Option<TrafficReading>, TablesError> {
-        let deployment: Option<Deployment> = context.node.view().get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
-        let Some((key, split)) = deployment.and_then(|deployment| TrialKey::of(&deployment).zip(deployment.split)) else {
+        let deployment: Option<Deployment> =
+            context.node.view().get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+        let Some((key, split)) =
+            deployment.and_then(|deployment| TrialKey::of(&deployment).zip(deployment.split))
+        else {
             return Ok(None);
         };
         let traffic = context.sessions.trial_traffic(key.clone()).await;
         // Points begin a second apart, since a bad release fails early.
         let spacing_ms = (traffic.watched.0 / POINTS_MAX).max(1000);
-        for TrafficEvidence { service, region, assessment, watched, .. } in assess(rollout, &split, &traffic) {
+        for TrafficEvidence { service, region, assessment, watched, .. } in
+            assess(rollout, &split, &traffic)
+        {
             let mut series = self.series.points();
             let points = series.entry((service, region)).or_default();
             if points.len() as u64 >= POINTS_MAX {
@@ -89,14 +109,18 @@ impl Checks {
                 let mut places = 0..;
                 points.retain(|_| places.next().is_some_and(|place| place % 2 == 0));
             }
-            if points.last().is_none_or(|last| watched.0 >= last.watched_ms.saturating_add(spacing_ms * 9 / 10)) {
+            if points
+                .last()
+                .is_none_or(|last| watched.0 >= last.watched_ms.saturating_add(spacing_ms * 9 / 10))
+            {
                 points.push(SeriesPoint { watched_ms: watched.0, assessment });
             }
         }
         self.silence.reading(&context.node.view(), &split, (key, traffic), now).map(Some)
     }
 
-    /// Returns the digest of the series that led to `evidence`, and stores it in the background: a rollback does not wait for a disk.
+    /// Returns the digest of the series that led to `evidence`, and stores it in the background: a
+    /// rollback does not wait for a disk.
     fn store_series(&self, context: &LeaderContext, evidence: &TrafficEvidence) -> Option<Digest> {
         let series = self.series.points();
         let points = series.get(&(evidence.service.clone(), evidence.region.clone()))?;

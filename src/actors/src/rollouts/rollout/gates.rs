@@ -1,5 +1,5 @@
-//! Makes the requests of HTTP and Prometheus gates, each in a task of its own, so that a slow answer delays no other step of the rollout.
-//! Knows nothing of verdicts.
+//! Makes the requests of HTTP and Prometheus gates, each in a task of its own, so that a slow
+//! answer delays no other step of the rollout. Knows nothing of verdicts.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -15,7 +15,10 @@ use swell_model::{
     release::{Release, release_key},
     rollout::{
         Gate, Rollout, RolloutHead,
-        checks::{GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times, query_interval},
+        checks::{
+            GateReading, HTTP_REQUESTS_PER_SECOND, HttpReading, QueryReading, comparison_times,
+            query_interval,
+        },
         instances,
     },
     routing::table::ServiceKey,
@@ -31,23 +34,35 @@ type Latest = watch::Sender<Option<GateReading>>;
 
 /// The tasks of one step, by the places of their gates in the pipeline file.
 #[derive(Default)]
-pub(super) struct GateTasks(BTreeMap<u8, (watch::Receiver<Option<GateReading>>, AbortOnDropHandle<()>)>);
+pub(super) struct GateTasks(
+    BTreeMap<u8, (watch::Receiver<Option<GateReading>>, AbortOnDropHandle<()>)>,
+);
 
 impl GateTasks {
-    /// Starts a task for each pending gate of the pipeline file. The step has been watched for `elapsed`.
-    pub fn start(context: &LeaderContext, head: &RolloutHead, elapsed: Millis) -> Result<Self, TablesError> {
+    /// Starts a task for each pending gate of the pipeline file. The step has been watched for
+    /// `elapsed`.
+    pub fn start(
+        context: &LeaderContext,
+        head: &RolloutHead,
+        elapsed: Millis,
+    ) -> Result<Self, TablesError> {
         let (view, mut tasks) = (context.node.view(), Self::default());
         let places: Vec<u8> = head.pending.iter().filter_map(|gate| gate.place()).collect();
-        let release: Option<Release> = if places.is_empty() { None } else { view.get(&release_key(&head.release))? };
+        let release: Option<Release> =
+            if places.is_empty() { None } else { view.get(&release_key(&head.release))? };
         let Some(release) = release else { return Ok(tasks) };
         let (rollout, duration) = (Rollout::with_head(&view, head.clone())?, head.step_duration());
-        for (place, gate) in
-            (0..).zip(release.file.deploy_to(&head.environment).gates).filter(|(place, _)| places.contains(place))
+        for (place, gate) in (0..)
+            .zip(release.file.deploy_to(&head.environment).gates)
+            .filter(|(place, _)| places.contains(place))
         {
             let (client, (latest, reading)) = (Arc::clone(&context.gates), watch::channel(None));
             let query = gate.query(&head.release, &head.environment);
-            let task = match (&gate.http, release.file.service_of(&gate), head.stable.as_ref().filter(|_| gate.compare.is_some()))
-            {
+            let task = match (
+                &gate.http,
+                release.file.service_of(&gate),
+                head.stable.as_ref().filter(|_| gate.compare.is_some()),
+            ) {
                 (Some(path), Some(service), _) => {
                     let key = ServiceKey {
                         pipeline: head.pipeline.clone(),
@@ -63,12 +78,22 @@ impl GateTasks {
                     ))
                 }
                 (_, _, Some(old)) => {
-                    // With all traffic on the new release, the old one is compared as it was before the switch.
-                    let is_idle = rollout.present_step().is_some_and(|step| step.weight == Weight::ALL);
+                    // With all traffic on the new release, the old one is compared as it was before
+                    // the switch.
+                    let is_idle =
+                        rollout.present_step().is_some_and(|step| step.weight == Weight::ALL);
                     let times = comparison_times(&gate, duration);
-                    let old_times = times.iter().map(|ago| Millis(ago.0 + if is_idle { duration.0 } else { 0 })).collect();
+                    let old_times = times
+                        .iter()
+                        .map(|ago| Millis(ago.0 + if is_idle { duration.0 } else { 0 }))
+                        .collect();
                     let series = [(query, times), (gate.query(old, &head.environment), old_times)];
-                    tokio::spawn(compare(client, series, Millis(duration.0.saturating_sub(elapsed.0)), latest))
+                    tokio::spawn(compare(
+                        client,
+                        series,
+                        Millis(duration.0.saturating_sub(elapsed.0)),
+                        latest,
+                    ))
                 }
                 _ => tokio::spawn(poll(client, gate, query, query_interval(duration), latest)),
             };
@@ -84,16 +109,27 @@ impl GateTasks {
 
     /// The latest reading of each gate that has one.
     pub fn readings(&self) -> BTreeMap<u8, GateReading> {
-        self.0.iter().filter_map(|(place, (reading, _))| Some((*place, reading.borrow().clone()?))).collect()
+        self.0
+            .iter()
+            .filter_map(|(place, (reading, _))| Some((*place, reading.borrow().clone()?)))
+            .collect()
     }
 }
 
-/// Requests `path` from `instances` in turn. The next second's requests wait for the answers to this one's.
-async fn check(client: Arc<dyn GateClient>, instances: Vec<SocketAddr>, (host, path): (String, String), latest: Latest) {
+/// Requests `path` from `instances` in turn. The next second's requests wait for the answers to
+/// this one's.
+async fn check(
+    client: Arc<dyn GateClient>,
+    instances: Vec<SocketAddr>,
+    (host, path): (String, String),
+    latest: Latest,
+) {
     let (mut reading, mut turn) = (HttpReading::default(), 0);
     loop {
-        let chosen = (turn..turn + HTTP_REQUESTS_PER_SECOND as usize).filter_map(|turn| turn.checked_rem(instances.len()));
-        let requests: Vec<_> = chosen.map(|place| client.check(instances[place], &host, &path)).collect();
+        let chosen = (turn..turn + HTTP_REQUESTS_PER_SECOND as usize)
+            .filter_map(|turn| turn.checked_rem(instances.len()));
+        let requests: Vec<_> =
+            chosen.map(|place| client.check(instances[place], &host, &path)).collect();
         let next_second = sleep(Duration::from_secs(1));
         join_all(requests).await.into_iter().for_each(|result| reading.record(result));
         latest.send_replace(Some(GateReading::Http(reading.clone())));
@@ -102,7 +138,13 @@ async fn check(client: Arc<dyn GateClient>, instances: Vec<SocketAddr>, (host, p
     }
 }
 
-async fn poll(client: Arc<dyn GateClient>, gate: pipeline_file::Gate, query: String, interval: Millis, latest: Latest) {
+async fn poll(
+    client: Arc<dyn GateClient>,
+    gate: pipeline_file::Gate,
+    query: String,
+    interval: Millis,
+    latest: Latest,
+) {
     let mut reading = QueryReading::default();
     loop {
         reading.record(&gate, client.query(&query, Millis(0)).await);
@@ -111,18 +153,33 @@ async fn poll(client: Arc<dyn GateClient>, gate: pipeline_file::Gate, query: Str
     }
 }
 
-/// Reads the series of the new and of the old release once the bake, of which `left` remains, is over.
-async fn compare(client: Arc<dyn GateClient>, [new, old]: [(String, Vec<Millis>); 2], left: Millis, latest: Latest) {
+/// Reads the series of the new and of the old release once the bake, of which `left` remains, is
+/// over.
+async fn compare(
+    client: Arc<dyn GateClient>,
+    [new, old]: [(String, Vec<Millis>); 2],
+    left: Millis,
+    latest: Latest,
+) {
     sleep(left.as_duration()).await;
     loop {
-        let (new, old) = tokio::join!(series(&*client, &new.0, &new.1), series(&*client, &old.0, &old.1));
+        let (new, old) =
+            tokio::join!(series(&*client, &new.0, &new.1), series(&*client, &old.0, &old.1));
         latest.send_replace(Some(GateReading::Series(new.and_then(|new| Ok((new, old?))))));
         sleep(COMPARE_EVERY).await;
     }
 }
 
 /// The values of `query` at `times` before the present, without those at which it has no data.
-async fn series(client: &dyn GateClient, query: &str, times: &[Millis]) -> Result<Vec<f64>, QueryError> {
+async fn series(
+    client: &dyn GateClient,
+    query: &str,
+    times: &[Millis],
+) -> Result<Vec<f64>, QueryError> {
     let queries: Vec<_> = times.iter().map(|ago| client.query(query, *ago)).collect();
-    join_all(queries).await.into_iter().filter(|answer| *answer != Err(QueryError::NoData)).collect()
+    join_all(queries)
+        .await
+        .into_iter()
+        .filter(|answer| *answer != Err(QueryError::NoData))
+        .collect()
 }

@@ -108,9 +108,18 @@ fn departure_needs_gateways_unless_a_successor_waits_for_its_place() {
     };
     let desired = Desired::Release(Box::new(release(2, true)));
     assert_eq!(departure_of(&served("api", &[1], Start::Beside), &desired), Departure::Routed);
-    assert_eq!(departure_of(&served("worker", &[], Start::Beside), &desired), Departure::Acknowledged);
-    assert_eq!(departure_of(&served("db", &[9], Start::InPlace), &desired), Departure::Acknowledged);
-    assert_eq!(departure_of(&served("api", &[1], Start::Beside), &Desired::Nothing), Departure::Routed);
+    assert_eq!(
+        departure_of(&served("worker", &[], Start::Beside), &desired),
+        Departure::Acknowledged
+    );
+    assert_eq!(
+        departure_of(&served("db", &[9], Start::InPlace), &desired),
+        Departure::Acknowledged
+    );
+    assert_eq!(
+        departure_of(&served("api", &[1], Start::Beside), &Desired::Nothing),
+        Departure::Routed
+    );
     let unproven = Instance { served: false, ..served("api", &[1], Start::Beside) };
     assert_eq!(departure_of(&unproven, &desired), Departure::Immediate);
 }
@@ -118,7 +127,13 @@ fn departure_needs_gateways_unless_a_successor_waits_for_its_place() {
 #[test]
 fn departure_is_confirmed_by_the_report_that_shows_it_or_a_later_one() {
     let at = |acknowledged, routed| Confirmed { acknowledged, routed };
-    assert!(!is_confirmed(Departure::Acknowledged, 5, at(4, 4)) && is_confirmed(Departure::Acknowledged, 5, at(5, 4)));
-    assert!(!is_confirmed(Departure::Routed, 5, at(9, 4)) && is_confirmed(Departure::Routed, 5, at(9, 6)));
+    assert!(
+        !is_confirmed(Departure::Acknowledged, 5, at(4, 4))
+            && is_confirmed(Departure::Acknowledged, 5, at(5, 4))
+    );
+    assert!(
+        !is_confirmed(Departure::Routed, 5, at(9, 4))
+            && is_confirmed(Departure::Routed, 5, at(9, 6))
+    );
     assert!(is_confirmed(Departure::Immediate, 5, at(0, 0)));
 }

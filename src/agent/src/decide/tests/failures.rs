@@ -27,7 +27,10 @@ fn instance_that_does_not_die_holds_nobody_up() {
     world.steps.clear();
     world.now += 120_000;
     world.reconcile();
-    assert_eq!(world.steps, [Step::Forget(1), Step::Restart(staying[0]), Step::Restart(staying[1])]);
+    assert_eq!(
+        world.steps,
+        [Step::Forget(1), Step::Restart(staying[0]), Step::Restart(staying[1])]
+    );
     // And a release that is desired comes.
     world.desire(Desired::Release(Box::new(release(4, false))));
     world.reconcile();
@@ -81,7 +84,10 @@ fn killed_instance_is_started_again_and_tells_nothing_of_its_release() {
     assert_eq!(progress(&world.view()).0, Progress::Starting);
     assert!(!is_serving(&world.view()));
     world.rest();
-    assert_eq!((&world.steps[..], progress(&world.view()).0), (&[Step::Restart(1)][..], Progress::Healthy));
+    assert_eq!(
+        (&world.steps[..], progress(&world.view()).0),
+        (&[Step::Restart(1)][..], Progress::Healthy)
+    );
     // One that does not come back tells something.
     world.broken.insert(1);
     world.kill(1);
@@ -102,7 +108,10 @@ fn release_is_switched_to_though_its_new_instance_was_killed() {
     let mut world = starting_the_next_release();
     world.kill(2);
     world.rest();
-    assert!(world.steps.contains(&Step::Restart(2)) && !world.steps.iter().any(|step| matches!(step, Step::Fail { .. })));
+    assert!(
+        world.steps.contains(&Step::Restart(2))
+            && !world.steps.iter().any(|step| matches!(step, Step::Fail { .. }))
+    );
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
 
@@ -176,6 +185,9 @@ fn service_in_place_whose_old_instance_is_gone_is_started_though_its_sibling_fai
     world.observed.get_mut(&3).unwrap().retry_at = world.now;
     world.steps.clear();
     world.reconcile();
-    let start = Step::Start { service: "worker".parse().unwrap(), ports: [("http".parse().unwrap(), 9)].into() };
+    let start = Step::Start {
+        service: "worker".parse().unwrap(),
+        ports: [("http".parse().unwrap(), 9)].into(),
+    };
     assert_eq!(world.steps, [Step::Forget(3), start]);
 }

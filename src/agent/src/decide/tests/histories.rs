@@ -1,6 +1,8 @@
-//! Generated histories: instances die, probes fail, agents restart, servers go away and come back, and what is desired changes. Whatever
-//! happened, in the end just what is desired runs; what serves is not stopped before its successor is proven; and nothing is stopped that
-//! a gateway may send requests to. An instance that is to run beside the desired release stays in the routes while it answers.
+//! Generated histories: instances die, probes fail, agents restart, servers go away and come back,
+//! and what is desired changes. Whatever happened, in the end just what is desired runs; what
+//! serves is not stopped before its successor is proven; and nothing is stopped that a gateway may
+//! send requests to. An instance that is to run beside the desired release stays in the routes
+//! while it answers.
 
 use proptest::prelude::*;
 
@@ -44,7 +46,9 @@ fn desire(world: &mut World, number: u64, earlier: Earlier) {
         true if number > 5 => release_with_two_in_place(number),
         with_worker => release(number, with_worker),
     };
-    let earlier = earlier.and_then(|index| world.journal.instances.get(index)).map(|instance| instance.release.number);
+    let earlier = earlier
+        .and_then(|index| world.journal.instances.get(index))
+        .map(|instance| instance.release.number);
     let release = earlier.filter(|earlier| *earlier != number).into_iter().fold(release, beside);
     world.desire(Desired::Release(Box::new(release)));
 }

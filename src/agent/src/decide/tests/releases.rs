@@ -11,8 +11,11 @@ fn first_release_is_fetched_started_proven_and_switched_to() {
         world.rest();
         world
     };
-    let names: Vec<String> =
-        world.steps.iter().map(|step| format!("{step:?}").split([' ', '(']).next().unwrap().to_owned()).collect();
+    let names: Vec<String> = world
+        .steps
+        .iter()
+        .map(|step| format!("{step:?}").split([' ', '(']).next().unwrap().to_owned())
+        .collect();
     assert_eq!(names, ["Fetch", "Start", "Switch"]);
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
     assert!(is_serving(&world.view()));
@@ -45,7 +48,10 @@ fn release_that_has_the_number_of_another_since_a_restore_replaces_it() {
     assert_eq!(progress(&world.view()).0, Progress::Fetching);
     world.rest();
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
-    assert_eq!(world.journal.instances.iter().map(|instance| instance.artifact).collect::<Vec<_>>(), [artifact]);
+    assert_eq!(
+        world.journal.instances.iter().map(|instance| instance.artifact).collect::<Vec<_>>(),
+        [artifact]
+    );
 }
 
 #[test]
@@ -54,23 +60,41 @@ fn instance_leaves_the_port_to_another_pipeline_that_has_it_from_before_the_targ
     world.ports_elsewhere.insert(1);
     world.desire(Desired::Release(Box::new(release(1, false))));
     world.rest();
-    let ports: Vec<u16> = world.journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
+    let ports: Vec<u16> = world
+        .journal
+        .instances
+        .iter()
+        .flat_map(|instance| instance.ports.values().copied())
+        .collect();
     assert_eq!(ports, [2]);
     world.desire(Desired::Release(Box::new(release(2, false))));
     world.rest();
-    let ports: Vec<u16> = world.journal.instances.iter().flat_map(|instance| instance.ports.values().copied()).collect();
-    assert_eq!(ports, [9], "the other pipeline still has one of its ports, and its old instance had the other");
+    let ports: Vec<u16> = world
+        .journal
+        .instances
+        .iter()
+        .flat_map(|instance| instance.ports.values().copied())
+        .collect();
+    assert_eq!(
+        ports,
+        [9],
+        "the other pipeline still has one of its ports, and its old instance had the other"
+    );
 }
 
 #[test]
 fn target_that_moves_to_another_environment_replaces_its_instance_though_the_release_is_the_same() {
     let mut world = World::serving(1);
     let environment: EnvironmentName = "production".parse().unwrap();
-    world.desire(Desired::Release(Box::new(DesiredRelease { environment: environment.clone(), ..release(1, false) })));
+    world.desire(Desired::Release(Box::new(DesiredRelease {
+        environment: environment.clone(),
+        ..release(1, false)
+    })));
     assert_eq!(progress(&world.view()).0, Progress::Starting);
     world.rest();
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
-    let running: Vec<_> = world.journal.instances.iter().map(|instance| &instance.environment).collect();
+    let running: Vec<_> =
+        world.journal.instances.iter().map(|instance| &instance.environment).collect();
     assert_eq!((running, world.fetches), (vec![&environment], 1), "the release was on the disk");
 }
 
@@ -97,7 +121,8 @@ fn renamed_service_starts_once_the_one_that_had_its_fixed_port_is_gone() {
     renamed.services.insert("mailer".parse().unwrap(), service(Start::InPlace, &[9]));
     world.desire(Desired::Release(Box::new(renamed)));
     world.rest();
-    let is_start = |step: &Step| matches!(step, Step::Start { service, .. } if service.as_str() == "mailer");
+    let is_start =
+        |step: &Step| matches!(step, Step::Start { service, .. } if service.as_str() == "mailer");
     let start = world.steps.iter().position(is_start).unwrap();
     assert!(world.steps[..start].contains(&Step::Forget(2)), "{:?}", world.steps);
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
@@ -110,7 +135,11 @@ fn service_that_starts_beside_gets_its_fixed_port_back_from_one_in_place() {
         Desired::Release(Box::new(DesiredRelease { services, ..release(number, false) }))
     };
     let mut world = World::new();
-    for desired in [only(1, "shop", Start::Beside), only(2, "web", Start::InPlace), only(1, "shop", Start::Beside)] {
+    for desired in [
+        only(1, "shop", Start::Beside),
+        only(2, "web", Start::InPlace),
+        only(1, "shop", Start::Beside),
+    ] {
         world.steps.clear();
         world.desire(desired);
         world.rest();
@@ -124,7 +153,9 @@ fn service_that_starts_beside_gets_its_fixed_port_back_from_one_in_place() {
 fn ballast_is_for_the_way_back() {
     let mut world = World::new();
     let desired = |number| Desired::Release(Box::new(release(number, false)));
-    let may_use = |world: &World| [Step::Switch, Step::Restart(1)].map(|step| may_use_ballast(&world.view(), &step));
+    let may_use = |world: &World| {
+        [Step::Switch, Step::Restart(1)].map(|step| may_use_ballast(&world.view(), &step))
+    };
     world.desire(desired(1));
     world.rest();
     world.desire(desired(2));

@@ -25,18 +25,26 @@ fn warm(with_worker: bool) -> World {
 
 /// The release and the reported state of each instance of `service`, the oldest first.
 fn states(world: &World, service: &str) -> Vec<(u64, InstanceState)> {
-    let instances = world.journal.instances.iter().filter(|instance| instance.service.as_str() == service);
-    instances.filter_map(|instance| Some((instance.release.number, instance_state(&world.view(), instance)?))).collect()
+    let instances =
+        world.journal.instances.iter().filter(|instance| instance.service.as_str() == service);
+    instances
+        .filter_map(|instance| {
+            Some((instance.release.number, instance_state(&world.view(), instance)?))
+        })
+        .collect()
 }
 
 fn fail_probes(world: &mut World, id: u64, count: u32) {
-    let Process::Up { passing_since, failures, .. } = &mut world.observed.get_mut(&id).unwrap().process else {
+    let Process::Up { passing_since, failures, .. } =
+        &mut world.observed.get_mut(&id).unwrap().process
+    else {
         panic!("is down")
     };
     (*passing_since, *failures) = (None, count);
 }
 
-/// Takes steps and lets time pass `until`, and asserts before each step that the old `api` is in the routes.
+/// Takes steps and lets time pass `until`, and asserts before each step that the old `api` is in
+/// the routes.
 fn run_with_old_api_routed(world: &mut World, until: impl Fn(&World) -> bool) {
     for _ in 0..1_000 {
         if until(world) {
@@ -60,21 +68,32 @@ fn going_back_in_vain() -> World {
     let mut world = warm(true);
     world.broken.insert(1);
     desire(&mut world, release(1, true));
-    run_with_old_api_routed(&mut world, |world| world.steps.iter().filter(|step| matches!(step, Step::Fail { .. })).count() == 2);
+    run_with_old_api_routed(&mut world, |world| {
+        world.steps.iter().filter(|step| matches!(step, Step::Fail { .. })).count() == 2
+    });
     world
 }
 
 #[test]
 fn switch_keeps_the_named_service_warm_and_replaces_the_worker() {
     let world = warm(true);
-    assert_eq!((states(&world, "api"), states(&world, "worker")), (vec![(1, Warm), (2, Serving)], vec![(2, Serving)]));
+    assert_eq!(
+        (states(&world, "api"), states(&world, "worker")),
+        (vec![(1, Warm), (2, Serving)], vec![(2, Serving)])
+    );
     assert_eq!(progress(&world.view()).0, Progress::Healthy);
 }
 
 #[test]
 fn instance_of_another_environment_is_not_kept() {
     let mut world = World::serving(1);
-    desire(&mut world, DesiredRelease { environment: "production".parse().unwrap(), ..beside(release(2, false), 1) });
+    desire(
+        &mut world,
+        DesiredRelease {
+            environment: "production".parse().unwrap(),
+            ..beside(release(2, false), 1)
+        },
+    );
     world.rest();
     assert_eq!(states(&world, "api"), [(2, Serving)]);
 }
@@ -89,7 +108,10 @@ fn warm_instance_that_dies_is_restarted_and_tells_nothing_of_the_desired_release
     world.rest();
     assert_eq!(world.steps, [Step::Restart(OLD)]);
     world.die(2);
-    assert_eq!((states(&world, "api"), is_serving(&world.view())), (vec![(1, Warm), (2, Unhealthy)], false));
+    assert_eq!(
+        (states(&world, "api"), is_serving(&world.view())),
+        (vec![(1, Warm), (2, Unhealthy)], false)
+    );
 }
 
 #[test]
@@ -102,7 +124,10 @@ fn warm_instance_leaves_by_the_routes_when_it_is_named_no_more() {
     assert_eq!(world.journal.instance(OLD).unwrap().departure, Departure::Routed);
     world.has_server = true;
     world.rest();
-    assert_eq!(world.steps, [Step::Leave(OLD), Step::Drain(OLD), Step::Stop(OLD), Step::Forget(OLD)]);
+    assert_eq!(
+        world.steps,
+        [Step::Leave(OLD), Step::Drain(OLD), Step::Stop(OLD), Step::Forget(OLD)]
+    );
 }
 
 #[test]
@@ -126,7 +151,10 @@ fn warm_instance_gives_way_to_a_restart() {
     let mut world = warm(false);
     world.journal.begin_restart(1, |_| true);
     world.rest();
-    assert_eq!((states(&world, "api"), progress(&world.view()).0), (vec![(2, Serving)], Progress::Healthy));
+    assert_eq!(
+        (states(&world, "api"), progress(&world.view()).0),
+        (vec![(2, Serving)], Progress::Healthy)
+    );
 }
 
 #[test]
@@ -153,10 +181,16 @@ fn going_back_survives_a_single_failed_probe() {
 #[test]
 fn going_back_keeps_the_instance_serving_while_its_worker_fails() {
     let mut world = going_back_in_vain();
-    assert_eq!((states(&world, "api"), progress(&world.view()).0), (vec![(1, Serving), (2, Serving)], Progress::Failed));
+    assert_eq!(
+        (states(&world, "api"), progress(&world.view()).0),
+        (vec![(1, Serving), (2, Serving)], Progress::Failed)
+    );
     world.mend();
     world.rest();
-    assert_eq!((states(&world, "api"), states(&world, "worker")), (vec![(1, Serving)], vec![(1, Serving)]));
+    assert_eq!(
+        (states(&world, "api"), states(&world, "worker")),
+        (vec![(1, Serving)], vec![(1, Serving)])
+    );
     assert_eq!(world.journal.instance(OLD).unwrap().restarts, 0);
 }
 
@@ -173,7 +207,10 @@ fn instance_that_was_taken_back_is_warm_again_when_its_successor_is_desired_agai
     let mut world = going_back_in_vain();
     desire(&mut world, beside(release(2, true), 1));
     world.rest();
-    assert_eq!((states(&world, "api"), progress(&world.view()).0), (vec![(1, Warm), (2, Serving)], Progress::Healthy));
+    assert_eq!(
+        (states(&world, "api"), progress(&world.view()).0),
+        (vec![(1, Warm), (2, Serving)], Progress::Healthy)
+    );
 }
 
 #[test]
@@ -182,7 +219,11 @@ fn going_back_restarts_a_warm_instance_that_is_down_without_a_failure() {
     world.die(OLD);
     desire(&mut world, release(1, false));
     world.reconcile();
-    assert_eq!(world.steps, [Step::Return(OLD), Step::Restart(OLD)], "the successor stays until it has lasted");
+    assert_eq!(
+        world.steps,
+        [Step::Return(OLD), Step::Restart(OLD)],
+        "the successor stays until it has lasted"
+    );
     world.rest();
     assert_eq!(states(&world, "api"), [(1, Serving)]);
 }
@@ -193,7 +234,10 @@ fn going_back_restarts_a_warm_instance_that_hangs_without_a_failure() {
     fail_probes(&mut world, OLD, UNHEALTHY_AFTER_FAILURES);
     desire(&mut world, release(1, false));
     world.rest();
-    assert_eq!(world.steps[..4], [Step::Stop(OLD), Step::Return(OLD), Step::Restart(OLD), Step::Switch]);
+    assert_eq!(
+        world.steps[..4],
+        [Step::Stop(OLD), Step::Return(OLD), Step::Restart(OLD), Step::Switch]
+    );
 }
 
 #[test]
@@ -206,7 +250,10 @@ fn going_back_replaces_an_instance_with_a_revoked_secret_without_an_interruption
     (world.lacks_secrets, world.fetching) = (false, None);
     world.journal.instance_mut(OLD).unwrap().is_outdated = true;
     run_with_old_api_routed(&mut world, |world| world.journal.instance(3).is_some());
-    assert_eq!((states(&world, "api"), progress(&world.view()).0), (vec![(1, Serving), (1, Starting)], Progress::Starting));
+    assert_eq!(
+        (states(&world, "api"), progress(&world.view()).0),
+        (vec![(1, Serving), (1, Starting)], Progress::Starting)
+    );
     world.rest();
     assert_eq!((world.journal.staying(), progress(&world.view()).0), (vec![3], Progress::Healthy));
 }

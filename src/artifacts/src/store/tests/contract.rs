@@ -13,8 +13,10 @@ pub(super) fn options() -> EmbeddedOptions {
 }
 
 pub(super) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let (deadline, mut looks) =
-        (std::time::Instant::now() + Duration::from_secs(90), tokio::time::interval(Duration::from_millis(20)));
+    let (deadline, mut looks) = (
+        std::time::Instant::now() + Duration::from_secs(90),
+        tokio::time::interval(Duration::from_millis(20)),
+    );
     while !condition().await {
         assert!(std::time::Instant::now() < deadline, "waited in vain until {what}");
         looks.tick().await;
@@ -24,24 +26,45 @@ pub(super) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) 
 /// Uses an empty store through two of its servers. No copy is under way once a call has returned.
 pub(super) async fn check(one: &dyn ContentStore, two: &dyn ContentStore) {
     let unknown = Digest::of(b"unknown");
-    assert!(matches!(one.put(stream_of("other"), Some(unknown)).await, Err(StoreError::Mismatch { .. })));
+    assert!(matches!(
+        one.put(stream_of("other"), Some(unknown)).await,
+        Err(StoreError::Mismatch { .. })
+    ));
     assert!(matches!(one.put(broken_after(vec![1; 9]), None).await, Err(StoreError::Incoming(_))));
     assert!(matches!(read(two, unknown, 0..1).await, Err(StoreError::NotFound(_))));
-    assert_eq!((two.stat(unknown).await.unwrap(), two.scrub(unknown).await.unwrap()), (None, Scrubbed::Missing));
+    assert_eq!(
+        (two.stat(unknown).await.unwrap(), two.scrub(unknown).await.unwrap()),
+        (None, Scrubbed::Missing)
+    );
     assert!(!two.lease(unknown).await.unwrap() && !two.delete(unknown).await.unwrap());
     assert_eq!(two.list(None, 9).await.unwrap(), []);
 
     let mut all = Vec::new();
     for content in [0, 1000, (8 << 20) + 1000].map(testing::noise) {
-        let stored @ Stored { digest, size } = Stored { digest: Digest::of(&content), size: content.len() as u64 };
-        let (first, again) =
-            tokio::join!(one.put(stream_of(content.clone()), None), one.put(stream_of(content.clone()), Some(digest)));
-        assert_eq!([first.unwrap(), again.unwrap(), two.stat(digest).await.unwrap().unwrap()], [stored; 3]);
-        assert!(read(two, digest, size / 3..size / 2).await.unwrap() == content[content.len() / 3..content.len() / 2]);
+        let stored @ Stored { digest, size } =
+            Stored { digest: Digest::of(&content), size: content.len() as u64 };
+        let (first, again) = tokio::join!(
+            one.put(stream_of(content.clone()), None),
+            one.put(stream_of(content.clone()), Some(digest))
+        );
+        assert_eq!(
+            [first.unwrap(), again.unwrap(), two.stat(digest).await.unwrap().unwrap()],
+            [stored; 3]
+        );
+        assert!(
+            read(two, digest, size / 3..size / 2).await.unwrap()
+                == content[content.len() / 3..content.len() / 2]
+        );
         assert!(matches!(read(two, digest, 0..size + 1).await, Err(StoreError::Range { .. })));
-        assert!(matches!(two.delete_unused(digest, Millis::from_secs(3600)).await, Err(StoreError::Leased { .. })));
+        assert!(matches!(
+            two.delete_unused(digest, Millis::from_secs(3600)).await,
+            Err(StoreError::Leased { .. })
+        ));
         assert!(two.delete(digest).await.unwrap() && !one.delete(digest).await.unwrap());
-        assert_eq!((one.stat(digest).await.unwrap(), one.list(None, 9).await.unwrap().len()), (None, all.len()));
+        assert_eq!(
+            (one.stat(digest).await.unwrap(), one.list(None, 9).await.unwrap().len()),
+            (None, all.len())
+        );
         assert!(one.lease(digest).await.unwrap(), "a lease restores it");
         assert_eq!(two.scrub(digest).await.unwrap(), Scrubbed::Intact);
         all.push(stored);

@@ -22,10 +22,19 @@ struct Cluster {
 impl Cluster {
     /// So many voters, of which only `running` answer. Nobody repairs yet.
     async fn new(count: u64, running: &[u64]) -> Self {
-        let (dir, network, voters) =
-            (tempfile::tempdir().unwrap(), Network::new(count), Arc::new(Mutex::new((1..=count).collect())));
-        let mut cluster =
-            Self { dir, network, voters, peers: BTreeMap::new(), stores: BTreeMap::new(), maintained: BTreeMap::new() };
+        let (dir, network, voters) = (
+            tempfile::tempdir().unwrap(),
+            Network::new(count),
+            Arc::new(Mutex::new((1..=count).collect())),
+        );
+        let mut cluster = Self {
+            dir,
+            network,
+            voters,
+            peers: BTreeMap::new(),
+            stores: BTreeMap::new(),
+            maintained: BTreeMap::new(),
+        };
         for id in running {
             cluster.start(*id, options()).await;
         }
@@ -35,13 +44,18 @@ impl Cluster {
     async fn start(&mut self, id: u64, options: EmbeddedOptions) {
         let disk = Embedded::open(self.dir.path().join(id.to_string()), options).await.unwrap();
         let (peers, voters) = (self.network.start(id), Arc::clone(&self.voters));
-        self.stores.insert(id, Replicated::new(disk, peers.clone(), Box::new(move || voters.lock().unwrap().clone())));
+        self.stores.insert(
+            id,
+            Replicated::new(disk, peers.clone(), Box::new(move || voters.lock().unwrap().clone())),
+        );
         self.peers.insert(id, peers);
     }
 
     fn maintain(&mut self) {
         for (id, store) in &self.stores {
-            self.maintained.entry(*id).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(store.clone().maintain())));
+            self.maintained
+                .entry(*id)
+                .or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(store.clone().maintain())));
         }
     }
 
@@ -68,7 +82,9 @@ impl Cluster {
         self.stores
             .keys()
             .copied()
-            .filter(|id| fs::read(self.file(*id, digest)).is_ok_and(|bytes| Digest::of(&bytes) == digest))
+            .filter(|id| {
+                fs::read(self.file(*id, digest)).is_ok_and(|bytes| Digest::of(&bytes) == digest)
+            })
             .collect()
     }
 
@@ -77,7 +93,10 @@ impl Cluster {
     }
 
     async fn until_missing_replicas(&self, id: u64, missing_replicas: u64) {
-        until("the debt is shown", async || self.at(id).usage().await.unwrap().missing_replicas == Some(missing_replicas)).await;
+        until("the debt is shown", async || {
+            self.at(id).usage().await.unwrap().missing_replicas == Some(missing_replicas)
+        })
+        .await;
     }
 }
 
@@ -94,7 +113,10 @@ async fn server_that_never_answers_is_not_waited_for() {
     let waiting = Arc::new(());
     for name in ["content/copy", "content/lease", "content/stat"] {
         let waiting = Arc::downgrade(&waiting);
-        let method = swell_peers::Method::<serde::de::IgnoredAny, ()>::new(name, swell_peers::Channel::Calls);
+        let method = swell_peers::Method::<serde::de::IgnoredAny, ()>::new(
+            name,
+            swell_peers::Channel::Calls,
+        );
         cluster.peers[&3].answer(&method, move |_, _| {
             let held = waiting.upgrade();
             async move {
@@ -151,7 +173,10 @@ async fn copies_are_made_for_new_emptied_and_damaged_servers() {
     cluster.until_whole(digest).await;
 
     fs::write(cluster.file(2, digest), "rot").unwrap();
-    assert!(matches!(read_small(cluster.at(2), digest, 99).await, Err(StoreError::Mismatch { .. })));
+    assert!(matches!(
+        read_small(cluster.at(2), digest, 99).await,
+        Err(StoreError::Mismatch { .. })
+    ));
     read_small(cluster.at(2), digest, 99).await.unwrap();
     cluster.until_whole(digest).await;
 }
@@ -165,7 +190,10 @@ async fn missing_replicas_are_not_zero_from_the_moment_that_a_server_is_seen_to_
     until("all have reported", async || cluster.at(1).usage_by_server().len() == 3).await;
     cluster.until_missing_replicas(1, 0).await;
     // The next count takes long, as that of a large store does.
-    let method = swell_peers::Method::<serde::de::IgnoredAny, ()>::new("content/has-each", swell_peers::Channel::Bulk);
+    let method = swell_peers::Method::<serde::de::IgnoredAny, ()>::new(
+        "content/has-each",
+        swell_peers::Channel::Bulk,
+    );
     cluster.peers[&2].answer(&method, |_, _| std::future::pending::<()>());
     cluster.stop(3);
     until("its silence is seen", async || !cluster.at(1).usage_by_server().contains_key(&3)).await;
@@ -178,14 +206,20 @@ async fn lease_on_one_server_keeps_all_copies_and_garbage_that_returns_goes_agai
     let (digest, hour) = (cluster.put(1, "artifact").await, Millis::from_secs(3600));
     cluster.until_whole(digest).await;
     [1, 2].into_iter().for_each(|id| age(&cluster.file(id, digest), 2 * HOUR));
-    assert!(matches!(cluster.at(1).delete_unused(digest, hour).await, Err(StoreError::Leased { .. })));
+    assert!(matches!(
+        cluster.at(1).delete_unused(digest, hour).await,
+        Err(StoreError::Leased { .. })
+    ));
     assert_eq!(cluster.holders(digest), [1, 2, 3]);
 
     cluster.stop(3);
     assert!(cluster.at(1).delete_unused(digest, hour).await.unwrap());
     cluster.start(3, options()).await;
     assert_eq!(cluster.holders(digest), [3]);
-    until("the sweep sees it", async || cluster.at(1).list(None, 9).await.is_ok_and(|listed| listed.len() == 1)).await;
+    until("the sweep sees it", async || {
+        cluster.at(1).list(None, 9).await.is_ok_and(|listed| listed.len() == 1)
+    })
+    .await;
     assert!(cluster.at(1).delete(digest).await.unwrap() && cluster.holders(digest).is_empty());
 }
 
@@ -197,11 +231,19 @@ async fn five_servers_keep_three_copies_also_after_a_removal() {
         digests.push(cluster.put(1, &format!("object {number}")).await);
     }
     cluster.maintain();
-    until("the receiver drops its surplus", async || digests.iter().any(|digest| !cluster.file(1, *digest).exists())).await;
-    until("each has three copies", async || digests.iter().all(|digest| cluster.holders(*digest).len() == 3)).await;
+    until("the receiver drops its surplus", async || {
+        digests.iter().any(|digest| !cluster.file(1, *digest).exists())
+    })
+    .await;
+    until("each has three copies", async || {
+        digests.iter().all(|digest| cluster.holders(*digest).len() == 3)
+    })
+    .await;
     cluster.stop(5);
     cluster.voters.lock().unwrap().remove(&5);
-    cluster.peers.values().for_each(|peers| peers.set_addresses(cluster.network.addresses().into_iter().take(4).collect()));
+    cluster.peers.values().for_each(|peers| {
+        peers.set_addresses(cluster.network.addresses().into_iter().take(4).collect())
+    });
     for digest in digests {
         cluster.until_whole(digest).await;
         read_small(cluster.at(1), digest, 99).await.unwrap();

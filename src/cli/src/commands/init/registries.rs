@@ -1,5 +1,6 @@
-//! Finds the hosts that a project's packages come from. Many sites have mirrors, so no host is assumed: each comes from a lock file or from
-//! the package manager itself. A build does not see this machine's settings, so those that matter are written into its environment.
+//! Finds the hosts that a project's packages come from. Many sites have mirrors, so no host is
+//! assumed: each comes from a lock file or from the package manager itself. A build does not see
+//! this machine's settings, so those that matter are written into its environment.
 
 use std::{
     fs,
@@ -15,10 +16,15 @@ use super::guess::{Guess, Project};
 const ASK_PIP: &str = "from pip._internal.commands import create_command as c; from pip._internal.models.index import PyPI as p; \
                        o = c('install').parse_args([])[0]; print(o.index_url, p.simple_url, p.file_storage_domain, o.cert or '-', *o.extra_index_urls)";
 
-/// Runs a package manager, and returns its output if it succeeds. It runs outside the repository, whose settings could make it send this
-/// user's variables anywhere.
+/// Runs a package manager, and returns its output if it succeeds. It runs outside the repository,
+/// whose settings could make it send this user's variables anywhere.
 pub fn ask(line: &[&str]) -> Option<String> {
-    let output = Command::new(line.first()?).args(&line[1..]).current_dir("/").stdin(Stdio::null()).output().ok()?;
+    let output = Command::new(line.first()?)
+        .args(&line[1..])
+        .current_dir("/")
+        .stdin(Stdio::null())
+        .output()
+        .ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
@@ -32,7 +38,10 @@ impl Guess {
         if !url.username().is_empty() && self.edits.iter().all(|(line, _)| line != "network") {
             self.edit(
                 "network",
-                format!("{} needs a login, which is left out; pass it with `secrets` under [build]", url.host_str()?),
+                format!(
+                    "{} needs a login, which is left out; pass it with `secrets` under [build]",
+                    url.host_str()?
+                ),
             );
         }
         url.set_query(None);
@@ -40,10 +49,14 @@ impl Guess {
         Some(url.into())
     }
 
-    /// Has the build use `url`. Some mirrors have a token in their path, so a person is asked to look at a long part of it.
+    /// Has the build use `url`. Some mirrors have a token in their path, so a person is asked to
+    /// look at a long part of it.
     fn set_url(&mut self, variable: &str, url: String) {
         if url.split('/').skip(3).any(|part| part.len() >= 16 && !part.contains(['-', '.', ' '])) {
-            self.edit(&format!("env.{variable}"), "if this address contains a token, do not commit it");
+            self.edit(
+                &format!("env.{variable}"),
+                "if this address contains a token, do not commit it",
+            );
         }
         self.set_for_build(variable, url);
     }
@@ -83,7 +96,9 @@ impl Project<'_> {
             .into_iter()
             .find_map(|python| (self.ask)(&[python, "-I", "-c", ASK_PIP]))
             .unwrap_or_default();
-        let [index, default, files, authorities, ref others @ ..] = answer.split(' ').collect::<Vec<_>>()[..] else {
+        let [index, default, files, authorities, ref others @ ..] =
+            answer.split(' ').collect::<Vec<_>>()[..]
+        else {
             return guess.ask_for_network("pip");
         };
         if index == default {
@@ -103,12 +118,18 @@ impl Project<'_> {
         guess.reach_all(&self.read("package-lock.json"), &["\"resolved\": \""]);
         guess.reach_all(&self.read(".npmrc"), &["registry"]);
         let is_own = self.read(".npmrc").lines().any(|line| line.starts_with("registry"));
-        match (self.ask)(&["npm", "config", "get", "registry"]).filter(|_| !is_own).and_then(|registry| guess.reach(&registry)) {
+        match (self.ask)(&["npm", "config", "get", "registry"])
+            .filter(|_| !is_own)
+            .and_then(|registry| guess.reach(&registry))
+        {
             Some(registry) => guess.set_url("npm_config_registry", registry),
             None if guess.network.is_empty() => guess.ask_for_network("npm"),
             None => {}
         }
-        guess.trust("NODE_EXTRA_CA_CERTS", (self.ask)(&["printenv", "NODE_EXTRA_CA_CERTS"]).as_deref());
+        guess.trust(
+            "NODE_EXTRA_CA_CERTS",
+            (self.ask)(&["printenv", "NODE_EXTRA_CA_CERTS"]).as_deref(),
+        );
     }
 
     pub(super) fn add_go_proxy(&self, guess: &mut Guess) {
@@ -119,20 +140,24 @@ impl Project<'_> {
         }
     }
 
-    /// Cargo keeps a folder `HOST-HASH` for each index that it has used, with the address of its downloads.
+    /// Cargo keeps a folder `HOST-HASH` for each index that it has used, with the address of its
+    /// downloads.
     pub(super) fn add_cargo_registry(&self, guess: &mut Guess) {
-        let home = (self.ask)(&["printenv", "CARGO_HOME"]).map_or_else(|| self.home().join(".cargo"), PathBuf::from);
+        let home = (self.ask)(&["printenv", "CARGO_HOME"])
+            .map_or_else(|| self.home().join(".cargo"), PathBuf::from);
         for index in fs::read_dir(home.join("registry/index")).into_iter().flatten().flatten() {
-            if let (Ok(config), Some((host, _))) =
-                (fs::read_to_string(index.path().join("config.json")), index.file_name().to_string_lossy().rsplit_once('-'))
-            {
+            if let (Ok(config), Some((host, _))) = (
+                fs::read_to_string(index.path().join("config.json")),
+                index.file_name().to_string_lossy().rsplit_once('-'),
+            ) {
                 guess.reach(&format!("https://{host}"));
                 guess.reach_all(&config.replace(' ', ""), &["\"dl\":\""]);
             }
         }
         guess.reach_all(&self.read("Cargo.lock"), &["\"git+", "\"sparse+"]);
         guess.reach_all(&self.read(".cargo/config.toml"), &["\"sparse+"]);
-        if fs::read_to_string(home.join("config.toml")).is_ok_and(|own| own.contains("replace-with"))
+        if fs::read_to_string(home.join("config.toml"))
+            .is_ok_and(|own| own.contains("replace-with"))
             && !self.has(".cargo/config.toml")
         {
             guess.edit(
@@ -152,7 +177,10 @@ impl Project<'_> {
                 .filter_map(|rest| rest.split(&format!("</{name}>")).next())
                 .collect::<String>()
         };
-        guess.reach_all(&(within(&self.read("pom.xml"), "repositories") + &within(&settings, "mirrors")), &["<url>"]);
+        guess.reach_all(
+            &(within(&self.read("pom.xml"), "repositories") + &within(&settings, "mirrors")),
+            &["<url>"],
+        );
         if settings.contains("<mirror>") && !self.has(".mvn/maven.config") {
             guess.edit("run", "your Maven uses a mirror; copy its settings into the repository, and add --settings FILE");
         } else if guess.network.is_empty() {

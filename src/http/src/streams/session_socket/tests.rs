@@ -1,4 +1,5 @@
-//! The socket against another implementation of WebSocket, and against frames that no such implementation sends.
+//! The socket against another implementation of WebSocket, and against frames that no such
+//! implementation sends.
 
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use tokio::io::{AsyncWriteExt as _, DuplexStream, duplex};
@@ -8,7 +9,9 @@ use tungstenite::{Message, protocol::Role};
 use super::*;
 
 /// Both ends of a connection that holds so many bytes each way.
-async fn connected(capacity: usize) -> (WebSocketStream<DuplexStream>, SessionSocket<DuplexStream>) {
+async fn connected(
+    capacity: usize,
+) -> (WebSocketStream<DuplexStream>, SessionSocket<DuplexStream>) {
     let (client, server) = duplex(capacity);
     (WebSocketStream::from_raw_socket(client, Role::Client, None).await, SessionSocket::new(server))
 }
@@ -36,7 +39,8 @@ async fn frames_arrive_whole_and_in_order_however_the_connection_cuts_them() {
             }
             client.close(None).await.unwrap();
         };
-        let ((), received) = tokio::join!(sending, server.by_ref().map(Result::unwrap).collect::<Vec<_>>());
+        let ((), received) =
+            tokio::join!(sending, server.by_ref().map(Result::unwrap).collect::<Vec<_>>());
         assert_eq!(received, payloads());
 
         let sending = async {
@@ -45,9 +49,15 @@ async fn frames_arrive_whole_and_in_order_however_the_connection_cuts_them() {
             }
             server.close().await.unwrap();
         };
-        let ((), received) = tokio::join!(sending, client.by_ref().take(payloads().len() + 1).collect::<Vec<_>>());
+        let ((), received) =
+            tokio::join!(sending, client.by_ref().take(payloads().len() + 1).collect::<Vec<_>>());
         let (last, received) = received.split_last().unwrap();
-        assert!(received.iter().map(|frame| frame.as_ref().unwrap().clone()).eq(payloads().into_iter().map(Message::binary)));
+        assert!(
+            received
+                .iter()
+                .map(|frame| frame.as_ref().unwrap().clone())
+                .eq(payloads().into_iter().map(Message::binary))
+        );
         assert!(last.as_ref().unwrap().is_close());
     }
 }
@@ -55,11 +65,13 @@ async fn frames_arrive_whole_and_in_order_however_the_connection_cuts_them() {
 #[tokio::test]
 async fn socket_at_rest_keeps_no_buffer_after_the_largest_frames() {
     let (mut client, mut server) = connected(READ_BYTES).await;
-    let (sent, received) = tokio::join!(client.send(Message::binary(vec![7; FRAME_BYTES_MAX])), server.next());
+    let (sent, received) =
+        tokio::join!(client.send(Message::binary(vec![7; FRAME_BYTES_MAX])), server.next());
     sent.unwrap();
     let payload = received.unwrap().unwrap();
     assert!(payload.is_unique(), "the socket shares its buffer");
-    let (sent, received) = tokio::join!(server.send(Frame::Binary(payload.to_vec())), client.next());
+    let (sent, received) =
+        tokio::join!(server.send(Frame::Binary(payload.to_vec())), client.next());
     sent.unwrap();
     assert_eq!(received.unwrap().unwrap().len(), FRAME_BYTES_MAX);
     assert!(server.next().now_or_never().is_none());
@@ -68,7 +80,8 @@ async fn socket_at_rest_keeps_no_buffer_after_the_largest_frames() {
 
 #[tokio::test]
 async fn beginning_of_the_next_frame_does_not_keep_the_buffer_of_a_large_one() {
-    let (_client, mut server) = having_received(&[&[0x82, 0xfe, 0xff, 0xff][..], &[0; 4 + 0xffff], &[0x82]].concat()).await;
+    let (_client, mut server) =
+        having_received(&[&[0x82, 0xfe, 0xff, 0xff][..], &[0; 4 + 0xffff], &[0x82]].concat()).await;
     assert!(server.next().await.unwrap().unwrap().is_unique(), "the socket shares its buffer");
     assert_eq!((&server.received[..], server.received.capacity()), (&[0x82][..], 1));
 }
@@ -77,7 +90,8 @@ async fn beginning_of_the_next_frame_does_not_keep_the_buffer_of_a_large_one() {
 async fn frame_whose_sending_was_given_up_leaves_whole_before_the_close_and_none_after_it() {
     let (client, mut server) = connected(10).await;
     assert!(server.send(Frame::Binary(vec![1; 100])).now_or_never().is_none());
-    let (closed, received) = tokio::join!(server.close(), client.take(2).map(Result::unwrap).collect::<Vec<_>>());
+    let (closed, received) =
+        tokio::join!(server.close(), client.take(2).map(Result::unwrap).collect::<Vec<_>>());
     closed.unwrap();
     assert!(received[0] == Message::binary(vec![1; 100]) && received[1].is_close(), "{received:?}");
     assert!(server.feed(Frame::Binary(vec![2])).await.is_err());
@@ -85,7 +99,8 @@ async fn frame_whose_sending_was_given_up_leaves_whole_before_the_close_and_none
 
 #[tokio::test]
 async fn announced_length_takes_no_memory_and_is_refused_beyond_the_limit() {
-    let header = |length: usize| [&[0x82, 0xff][..], &(length as u64).to_be_bytes(), &[0; 4]].concat();
+    let header =
+        |length: usize| [&[0x82, 0xff][..], &(length as u64).to_be_bytes(), &[0; 4]].concat();
     let (_client, mut server) = having_received(&header(FRAME_BYTES_MAX)).await;
     assert!(server.next().now_or_never().is_none());
     assert!(server.received.capacity() < 100);
@@ -94,7 +109,10 @@ async fn announced_length_takes_no_memory_and_is_refused_beyond_the_limit() {
         assert!(matches!(server.next().now_or_never(), Some(Some(Err(ReceiveError::TooLarge(_))))));
     }
     let (_client, mut server) = having_received(&[0x89, 0xfe, 0, 126, 0, 0, 0, 0]).await;
-    assert!(matches!(server.next().now_or_never(), Some(Some(Err(ReceiveError::TooLarge(126))))), "a long ping");
+    assert!(
+        matches!(server.next().now_or_never(), Some(Some(Err(ReceiveError::TooLarge(126))))),
+        "a long ping"
+    );
 }
 
 #[tokio::test]
@@ -111,14 +129,22 @@ async fn frame_that_is_not_binary_masked_and_whole_is_refused() {
     ];
     for (case, header) in cases {
         let (_client, mut server) = having_received(&[&header[..], &[0; 4]].concat()).await;
-        assert!(matches!(server.next().now_or_never(), Some(Some(Err(ReceiveError::Malformed)))), "{case}");
+        assert!(
+            matches!(server.next().now_or_never(), Some(Some(Err(ReceiveError::Malformed)))),
+            "{case}"
+        );
     }
 }
 
 #[tokio::test]
 async fn last_ping_is_answered_with_the_next_frame() {
     let (mut client, mut server) = connected(1024).await;
-    for frame in [Message::Ping("1".into()), Message::Pong("2".into()), Message::Ping("3".into()), Message::binary("4")] {
+    for frame in [
+        Message::Ping("1".into()),
+        Message::Pong("2".into()),
+        Message::Ping("3".into()),
+        Message::binary("4"),
+    ] {
         client.send(frame).await.unwrap();
     }
     assert_eq!(server.next().await.unwrap().unwrap(), "4");
@@ -130,7 +156,9 @@ async fn last_ping_is_answered_with_the_next_frame() {
 #[tokio::test]
 async fn client_that_does_not_read_holds_up_the_sink_instead_of_filling_it() {
     let (_client, mut server) = connected(1024).await;
-    let taken = (0..100).take_while(|_| server.feed(Frame::Binary(vec![0; 1000])).now_or_never().is_some()).count();
+    let taken = (0..100)
+        .take_while(|_| server.feed(Frame::Binary(vec![0; 1000])).now_or_never().is_some())
+        .count();
     assert_eq!(taken, WRITE_BYTES.div_ceil(1000));
 }
 

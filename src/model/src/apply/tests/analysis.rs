@@ -23,7 +23,8 @@ use crate::{
 const GOOD: Outcome = Outcome { failed: false, latency_us: Some(50_000) };
 const FAILED: Outcome = Outcome { failed: true, ..GOOD };
 
-/// The requests at a gateway. Each user asks once in a while, and the old release always answers well.
+/// The requests at a gateway. Each user asks once in a while, and the old release always answers
+/// well.
 #[derive(Clone, Copy)]
 struct Load {
     per_second: u64,
@@ -55,13 +56,18 @@ fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
     let Some(round) = at.round else { return report };
     let mut baseline = Totals::default();
     (0..load.per_second * 10).for_each(|_| baseline.record(GOOD));
-    let (mut recorder, mut to_new) = (Recorder::new(at.shares, round.limits, round.warm_up.0, baseline, 0), 0);
+    let (mut recorder, mut to_new) =
+        (Recorder::new(at.shares, round.limits, round.warm_up.0, baseline, 0), 0);
     for request in 0..load.per_second * seconds {
         // Users are spread evenly over the split, and come in a scattered order.
         let user = User(request * 7919 % load.users * (1_000_000 / load.users));
         let is_new = at.shares.arm(user) == Arm::New;
         to_new += u64::from(is_new);
-        recorder.record(user, if is_new { (load.new)(to_new) } else { GOOD }, request * 1000 / load.per_second);
+        recorder.record(
+            user,
+            if is_new { (load.new)(to_new) } else { GOOD },
+            request * 1000 / load.per_second,
+        );
     }
     (report.watched, report.report) = (Millis::from_secs(seconds), recorder.report());
     report
@@ -69,42 +75,65 @@ fn recorded(deploy: &SecondDeploy, load: Load, seconds: u64) -> TrialReport {
 
 /// The readings of a leader that has had only `report` of the gateway `edge` for `seconds`.
 fn readings(deploy: &SecondDeploy, report: &TrialReport, seconds: u64) -> Readings {
-    let (key, mut traffic) = (TrialKey::of(&deploy.world.deployment()).unwrap(), TrialTraffic::default());
+    let (key, mut traffic) =
+        (TrialKey::of(&deploy.world.deployment()).unwrap(), TrialTraffic::default());
     traffic.add(&key, (&GatewayId("edge".into()), "edge"), report);
     let mut silence = GatewaySilence::default();
-    let mut read = |now| silence.reading(&deploy.world.tables, &deploy.split(), (key.clone(), traffic.clone()), now).unwrap();
+    let mut read = |now| {
+        silence
+            .reading(&deploy.world.tables, &deploy.split(), (key.clone(), traffic.clone()), now)
+            .unwrap()
+    };
     read(Millis(0));
     Readings { traffic: Some(read(Millis::from_secs(seconds))), ..Readings::default() }
 }
 
-pub(super) fn action(deploy: &SecondDeploy, readings: &Readings, seconds: u64) -> Option<RolloutAction> {
+pub(super) fn action(
+    deploy: &SecondDeploy,
+    readings: &Readings,
+    seconds: u64,
+) -> Option<RolloutAction> {
     next_check(&deploy.world.tables, &deploy.head(), Millis::from_secs(seconds), readings).unwrap()
 }
 
 /// The verdict that is due after `seconds`, which the rules must accept.
-pub(super) fn concluded(deploy: &SecondDeploy, readings: &Readings, seconds: u64) -> Option<(Verdict, Evidence)> {
+pub(super) fn concluded(
+    deploy: &SecondDeploy,
+    readings: &Readings,
+    seconds: u64,
+) -> Option<(Verdict, Evidence)> {
     let action = action(deploy, readings, seconds)?;
     deploy.world.clone().ok(action.clone());
-    let RolloutAction::RecordVerdict { verdict, evidence, .. } = action else { panic!("{action:?}") };
+    let RolloutAction::RecordVerdict { verdict, evidence, .. } = action else {
+        panic!("{action:?}")
+    };
     Some((verdict, evidence))
 }
 
 /// The verdict after `seconds` of `load`, with the judge's finding.
 fn judged(deploy: &SecondDeploy, load: Load, seconds: u64) -> Option<(Verdict, Finding)> {
-    match concluded(deploy, &readings(deploy, &recorded(deploy, load, seconds), seconds), seconds)? {
+    match concluded(deploy, &readings(deploy, &recorded(deploy, load, seconds), seconds), seconds)?
+    {
         (verdict, Evidence::Traffic(traffic)) => Some((verdict, traffic.assessment.finding)),
         other => panic!("{other:?}"),
     }
 }
 
 fn register(deploy: &mut SecondDeploy, name: &str, serves: ServedServices) {
-    deploy.world.ok(FleetAction::RegisterGateway { id: GatewayId(name.into()), name: name.into(), serves });
+    deploy.world.ok(FleetAction::RegisterGateway {
+        id: GatewayId(name.into()),
+        name: name.into(),
+        serves,
+    });
 }
 
 #[test]
 fn good_release_passes_at_the_end_of_its_bake_and_not_before() {
     let deploy = baking("");
-    assert_eq!([9, 10].map(|seconds| judged(&deploy, FINE, seconds)), [None, Some((Verdict::Pass, Finding::Fine))]);
+    assert_eq!(
+        [9, 10].map(|seconds| judged(&deploy, FINE, seconds)),
+        [None, Some((Verdict::Pass, Finding::Fine))]
+    );
 }
 
 #[test]
@@ -116,7 +145,10 @@ fn bake_counts_from_when_gateways_applied_the_weight() {
 #[test]
 fn release_that_fails_requests_or_is_slower_fails_long_before_its_bake_ends() {
     let deploy = baking("bake = '1m'");
-    assert_eq!(judged(&deploy, HALF_FAIL, 5), Some((Verdict::Fail, Finding::Worse(Symptom::Errors))));
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 5),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
     let slow = Load { new: |_| Outcome { latency_us: Some(150_000), ..GOOD }, ..FINE };
     assert_eq!(judged(&deploy, slow, 40), Some((Verdict::Fail, Finding::Worse(Symptom::Latency))));
 }
@@ -125,7 +157,10 @@ fn release_that_fails_requests_or_is_slower_fails_long_before_its_bake_ends() {
 fn blue_green_is_compared_with_the_last_minutes_of_the_old_release() {
     let mut deploy = second_deploy(2, "strategy = 'blue-green'");
     deploy.converge();
-    assert_eq!(judged(&deploy, HALF_FAIL, 5), Some((Verdict::Fail, Finding::Worse(Symptom::Errors))));
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 5),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
     assert_eq!(judged(&deploy, FINE, 10), Some((Verdict::Pass, Finding::Fine)));
 }
 
@@ -133,7 +168,10 @@ fn blue_green_is_compared_with_the_last_minutes_of_the_old_release() {
 fn release_that_looks_worse_without_proof_is_watched_for_another_minute_and_then_suspect() {
     let deploy = baking("");
     let suspect = Some((Verdict::Suspect, Finding::Suspect(Symptom::Errors)));
-    assert_eq!([10, 69, 70].map(|seconds| judged(&deploy, FEW_USERS_FAIL, seconds)), [None, None, suspect]);
+    assert_eq!(
+        [10, 69, 70].map(|seconds| judged(&deploy, FEW_USERS_FAIL, seconds)),
+        [None, None, suspect]
+    );
 }
 
 #[test]
@@ -145,8 +183,14 @@ fn threshold_judge_looks_once_at_the_end_of_the_bake_and_rolls_back() {
 
 #[test]
 fn release_with_too_few_requests_proceeds_unjudged_unless_the_file_asks_for_a_pause() {
-    for (line, verdict) in [("", Verdict::Pass), ("analysis = { inconclusive = 'pause' }", Verdict::Inconclusive)] {
-        assert_eq!(judged(&baking(line), IDLE, 10), Some((verdict, Finding::TooFewRequests)), "{line}");
+    for (line, verdict) in
+        [("", Verdict::Pass), ("analysis = { inconclusive = 'pause' }", Verdict::Inconclusive)]
+    {
+        assert_eq!(
+            judged(&baking(line), IDLE, 10),
+            Some((verdict, Finding::TooFewRequests)),
+            "{line}"
+        );
     }
 }
 
@@ -154,22 +198,35 @@ fn release_with_too_few_requests_proceeds_unjudged_unless_the_file_asks_for_a_pa
 fn release_that_plainly_fails_its_few_users_does_not_pass_unjudged() {
     let mut deploy = second_deploy(2, "strategy = 'blue-green'");
     deploy.converge();
-    let verdicts = [10, 70].map(|seconds| judged(&deploy, Load { per_second: 1, ..HALF_FAIL }, seconds));
-    assert!(matches!(verdicts, [None, Some((Verdict::Suspect | Verdict::Fail, _))]), "{verdicts:?}");
+    let verdicts =
+        [10, 70].map(|seconds| judged(&deploy, Load { per_second: 1, ..HALF_FAIL }, seconds));
+    assert!(
+        matches!(verdicts, [None, Some((Verdict::Suspect | Verdict::Fail, _))]),
+        "{verdicts:?}"
+    );
 }
 
 #[test]
 fn bake_goes_on_while_enough_requests_may_still_come() {
     let (deploy, load) = (baking(""), Load { per_second: 40, ..FINE });
-    assert_eq!([10, 30].map(|seconds| judged(&deploy, load, seconds)), [None, Some((Verdict::Pass, Finding::Fine))]);
+    assert_eq!(
+        [10, 30].map(|seconds| judged(&deploy, load, seconds)),
+        [None, Some((Verdict::Pass, Finding::Fine))]
+    );
 }
 
 #[test]
 fn shadow_mode_records_that_a_release_is_worse_and_lets_it_pass() {
     let deploy = baking("analysis = { mode = 'shadow' }");
-    assert_eq!(judged(&deploy, HALF_FAIL, 5), Some((Verdict::Pass, Finding::Worse(Symptom::Errors))));
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 5),
+        Some((Verdict::Pass, Finding::Worse(Symptom::Errors)))
+    );
     let blown = TrialReport { is_fuse_blown: true, ..recorded(&deploy, FINE, 1) };
-    assert_eq!((deploy.split().has_fuse, action(&deploy, &readings(&deploy, &blown, 1), 1)), (false, None));
+    assert_eq!(
+        (deploy.split().has_fuse, action(&deploy, &readings(&deploy, &blown, 1), 1)),
+        (false, None)
+    );
 }
 
 #[test]
@@ -179,7 +236,10 @@ fn environment_that_demands_a_verdict_overrides_shadow_mode_and_pauses_without_t
     world.ok(EnvironmentAction::Edit { name: name("production"), edit });
     let mut deploy = SecondDeploy::in_world(world, &text("analysis = { mode = 'shadow' }"));
     deploy.converge();
-    assert_eq!(judged(&deploy, HALF_FAIL, 5), Some((Verdict::Fail, Finding::Worse(Symptom::Errors))));
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 5),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
     assert_eq!(judged(&deploy, IDLE, 10), Some((Verdict::Inconclusive, Finding::TooFewRequests)));
 }
 
@@ -188,13 +248,20 @@ fn silent_gateway_holds_up_a_pass_and_is_named_but_does_not_hold_up_a_failure() 
     let mut deploy = baking("");
     register(&mut deploy, "edge", ServedServices::All);
     register(&mut deploy, "elsewhere", ServedServices::Environments([name("staging")].into()));
-    assert_eq!(judged(&deploy, FINE, 10), Some((Verdict::Pass, Finding::Fine)), "the other one does not serve it");
+    assert_eq!(
+        judged(&deploy, FINE, 10),
+        Some((Verdict::Pass, Finding::Fine)),
+        "the other one does not serve it"
+    );
     register(&mut deploy, "mute", ServedServices::All);
     assert_eq!(judged(&deploy, FINE, 19), None);
     let silent = Evidence::GatewaysSilent { names: vec!["mute".into()], count: 1 };
     let late = readings(&deploy, &recorded(&deploy, FINE, 20), 20);
     assert_eq!(concluded(&deploy, &late, 20), Some((Verdict::Inconclusive, silent)));
-    assert_eq!(judged(&deploy, HALF_FAIL, 20), Some((Verdict::Fail, Finding::Worse(Symptom::Errors))));
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 20),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
 }
 
 #[test]
@@ -215,7 +282,10 @@ fn blown_fuse_fails_the_rollout_during_a_bake_and_between_two() {
     let blown = TrialReport { is_fuse_blown: true, ..recorded(&deploy, IDLE, 1) };
     for gate in [Gate::Bake, Gate::Convergence] {
         let verdict = concluded(&deploy, &readings(&deploy, &blown, 0), 0);
-        assert!(matches!(&verdict, Some((Verdict::Fail, Evidence::Fuse(fuse))) if fuse.gateway == "edge"), "{verdict:?}");
+        assert!(
+            matches!(&verdict, Some((Verdict::Fail, Evidence::Fuse(fuse))) if fuse.gateway == "edge"),
+            "{verdict:?}"
+        );
         assert_eq!(deploy.head().gate, gate);
         if gate == Gate::Bake {
             deploy.pass();
@@ -230,7 +300,10 @@ fn paused_rollout_can_fail_but_not_pass() {
     let mut deploy = baking("");
     deploy.world.ok(RolloutAction::Pause { rollout: deploy.id, why: None });
     assert_eq!(judged(&deploy, FINE, 10), None);
-    assert_eq!(judged(&deploy, HALF_FAIL, 10), Some((Verdict::Fail, Finding::Worse(Symptom::Errors))));
+    assert_eq!(
+        judged(&deploy, HALF_FAIL, 10),
+        Some((Verdict::Fail, Finding::Worse(Symptom::Errors)))
+    );
 }
 
 #[test]
@@ -250,7 +323,9 @@ fn full_round_is_followed_by_another() {
     let at = split.at_gateway("");
     let mut recorder = Recorder::new(at.shares, at.round.unwrap().limits, 0, Totals::default(), 0);
     // Both releases fail alike.
-    (0..20_000_u64).for_each(|request| recorder.record(User::of(&split.salt(), &request.to_le_bytes()), FAILED, request * 10));
+    (0..20_000_u64).for_each(|request| {
+        recorder.record(User::of(&split.salt(), &request.to_le_bytes()), FAILED, request * 10)
+    });
     report.report = recorder.report();
     let next = action(&deploy, &readings(&deploy, &report, 200), 200);
     assert_eq!(next, Some(RolloutAction::BeginRound { rollout: deploy.id, after: 1 }));
@@ -261,7 +336,11 @@ fn full_round_is_followed_by_another() {
 fn minute(release: &ReleaseId, errors: u64) -> RecentTotals {
     let (mut recent, mut totals) = (RecentTotals::default(), Totals::default());
     (0..1000).for_each(|request| totals.record(if request < errors { FAILED } else { GOOD }));
-    recent.add(&RecentTraffic { service: "shop/production/web".parse().unwrap(), release: release.clone(), totals });
+    recent.add(&RecentTraffic {
+        service: "shop/production/web".parse().unwrap(),
+        release: release.clone(),
+        totals,
+    });
     recent
 }
 
@@ -271,9 +350,13 @@ fn deployment_that_fails_its_users_is_degraded_until_it_has_clearly_recovered() 
     let release = world.deployed(1, &file);
     let mut after = |errors| {
         let change = failing_change(&world.deployment(), &minute(&release, errors));
-        let events = change.into_iter().flat_map(|change| world.ok(change).events).map(|event| event.kind.to_string());
+        let events = change
+            .into_iter()
+            .flat_map(|change| world.ok(change).events)
+            .map(|event| event.kind.to_string());
         let events = events.collect::<Vec<_>>().join(" ");
-        let health = DeploymentHealth::of(&world.tables, &world.deployment(), &world.members()).unwrap();
+        let health =
+            DeploymentHealth::of(&world.tables, &world.deployment(), &world.members()).unwrap();
         (events, health.state(), health.failing)
     };
     let failing = Some(FailingRequests { requests: 1000, errors: 50 });
@@ -289,7 +372,11 @@ fn failures_of_a_release_stop_counting_when_it_loses_its_traffic() {
     let mut recent = minute(&deploy.new, 500);
     deploy.world.ok(failing_change(&deploy.world.deployment(), &recent).unwrap());
     deploy.world.ok(abort(deploy.id));
-    assert_eq!(failing_change(&deploy.world.deployment(), &recent), None, "no requests are no sign of recovery");
+    assert_eq!(
+        failing_change(&deploy.world.deployment(), &recent),
+        None,
+        "no requests are no sign of recovery"
+    );
     recent.merge(minute(&deploy.old, 0));
     deploy.world.ok(failing_change(&deploy.world.deployment(), &recent).unwrap());
     assert_eq!(deploy.world.deployment().failing, None);

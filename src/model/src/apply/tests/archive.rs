@@ -3,10 +3,11 @@
 use crate::{
     apply::testing::*,
     archive::{
-        ARCHIVED_AT_ONCE_MAX, Archivable, ArchiveEntry, ArchiveKind, ArchiveSegment, NumberRanges, SealedEntry, SegmentSummary,
+        ARCHIVED_AT_ONCE_MAX, Archivable, ArchiveEntry, ArchiveKind, ArchiveSegment, NumberRanges,
+        SealedEntry, SegmentSummary,
         decide::{
-            ArchiveSettings, EntryDecision, REWRITTEN_BYTES_MAX, RecordStep, SEGMENTS_MERGED, decide_entry, events_to_seal,
-            next_merge, next_record_step,
+            ArchiveSettings, EntryDecision, REWRITTEN_BYTES_MAX, RecordStep, SEGMENTS_MERGED,
+            decide_entry, events_to_seal, next_merge, next_record_step,
         },
         due_for_archive, segments_of,
     },
@@ -17,7 +18,9 @@ use crate::{
     ids::{BuildId, RolloutId},
     pipeline::Retention,
     release::{Artifact, Release, release_key, retention::expired_artifacts},
-    rollout::{Deployment, Purpose, RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutTargets, Verdict},
+    rollout::{
+        Deployment, Purpose, RolloutHead, RolloutPlan, RolloutPlanTargets, RolloutTargets, Verdict,
+    },
     tables::{ReadTables, Record, Scan, Tables, key},
     units::{Millis, Timestamp},
 };
@@ -58,7 +61,9 @@ fn remove(world: &World, entries: &[ArchiveEntry]) -> ArchiveAction {
 fn archive(world: &mut World) {
     let settings = ArchiveSettings { wait: Millis(0), ..ArchiveSettings::default() };
     for _ in 0..100 {
-        let Some(step) = next_record_step(&world.tables, world.now, &settings).unwrap() else { return };
+        let Some(step) = next_record_step(&world.tables, world.now, &settings).unwrap() else {
+            return;
+        };
         let action = match step {
             RecordStep::Postpone(entries) => ArchiveAction::PostponeRecords { entries },
             RecordStep::Seal(_, entries) => remove(world, &entries),
@@ -89,12 +94,19 @@ fn ended_records_leave_state_after_the_pipelines_history_and_what_is_referred_to
     assert_eq!(count::<Build>(&world), 1, "the one that its branch stands at");
     let named = world.deployment().history.len();
     assert_eq!(count::<RolloutHead>(&world), named, "those that the deployment remembers");
-    let parts = (count::<RolloutPlan>(&world), count::<RolloutPlanTargets>(&world), count::<RolloutTargets>(&world));
+    let parts = (
+        count::<RolloutPlan>(&world),
+        count::<RolloutPlanTargets>(&world),
+        count::<RolloutTargets>(&world),
+    );
     assert_eq!(parts, (named, named, named), "and nothing of the others");
     // The releases of these rollouts, and the one that was stable before the oldest of them.
     let oldest = releases.len() - named - 1;
     let left: Vec<Release> = world.tables.scan(&Scan::all(), 1000).unwrap();
-    assert_eq!(left.iter().map(|release| &release.id).collect::<Vec<_>>(), releases[oldest..].iter().collect::<Vec<_>>());
+    assert_eq!(
+        left.iter().map(|release| &release.id).collect::<Vec<_>>(),
+        releases[oldest..].iter().collect::<Vec<_>>()
+    );
     assert_eq!(count::<Artifact>(&world), left.len());
     let newest = releases.last().unwrap();
     assert_eq!(world.get::<Release>(release_key(newest)).id, *newest);
@@ -127,8 +139,10 @@ fn release_stays_in_state_as_long_as_its_build() {
 fn refusal_to_archive_names_the_record_or_the_kind_of_the_segment() {
     let mut world = World::new();
     let mut refusal = |due_at| {
-        let entry = ArchiveEntry { due_at: Timestamp(due_at), what: Archivable::Rollout(RolloutId(7)) };
-        let (entries, segment) = (vec![SealedEntry { entry, revision: 0 }], segment(ArchiveKind::Builds, 1));
+        let entry =
+            ArchiveEntry { due_at: Timestamp(due_at), what: Archivable::Rollout(RolloutId(7)) };
+        let (entries, segment) =
+            (vec![SealedEntry { entry, revision: 0 }], segment(ArchiveKind::Builds, 1));
         world.try_apply(ArchiveAction::ArchiveRecords { entries, segment }).unwrap_err().to_string()
     };
     assert_eq!(refusal(u64::MAX), "r7 is not due for the archive yet");
@@ -144,9 +158,15 @@ fn build_and_its_index_leave_state_together_and_its_commit_can_be_built_again() 
     let second = world.request(2);
     world.now = Timestamp(world.now.0 + 10_000);
     let entries = due_for_archive(&world.tables, world.now, 10).unwrap();
-    assert_eq!(entries.iter().map(|entry| entry.what.clone()).collect::<Vec<_>>(), [Archivable::Build(first)]);
+    assert_eq!(
+        entries.iter().map(|entry| entry.what.clone()).collect::<Vec<_>>(),
+        [Archivable::Build(first)]
+    );
     let applied = world.ok(remove(&world, &entries));
-    assert_eq!(applied.events.iter().map(|event| event.kind).collect::<Vec<_>>(), [EventKind::BuildArchived]);
+    assert_eq!(
+        applied.events.iter().map(|event| event.kind).collect::<Vec<_>>(),
+        [EventKind::BuildArchived]
+    );
     assert_eq!(count::<BuildByCommit>(&world), 1);
     assert!(world.tables.get::<Build>(&key(first.0)).unwrap().is_none());
     assert_eq!(world.request(2), second);
@@ -170,9 +190,15 @@ fn archiving_is_refused_before_it_is_due_and_does_nothing_twice() {
     assert_eq!(count::<ArchiveSegment>(&world), 1, "a segment that took nothing over is not named");
     let too_many = remove(&world, &vec![entries[0].clone(); 501]);
     assert_eq!(world.refused(too_many), "invalid");
-    let ArchiveAction::ArchiveRecords { entries, .. } = remove(&world, &entries) else { unreachable!() };
+    let ArchiveAction::ArchiveRecords { entries, .. } = remove(&world, &entries) else {
+        unreachable!()
+    };
     let segment = segment(ArchiveKind::Rollouts, 1);
-    assert_eq!(world.refused(ArchiveAction::ArchiveRecords { entries, segment }), "invalid", "rollouts are not builds");
+    assert_eq!(
+        world.refused(ArchiveAction::ArchiveRecords { entries, segment }),
+        "invalid",
+        "rollouts are not builds"
+    );
 }
 
 #[test]
@@ -184,13 +210,19 @@ fn record_that_changed_since_it_was_sealed_stays_in_state() {
     world.request(2);
     let entries: Vec<ArchiveEntry> = world.tables.scan(&Scan::all(), 9).unwrap();
     world.now = Timestamp(world.now.0 + 10_000);
-    let ArchiveAction::ArchiveRecords { mut entries, segment } = remove(&world, &entries) else { unreachable!() };
+    let ArchiveAction::ArchiveRecords { mut entries, segment } = remove(&world, &entries) else {
+        unreachable!()
+    };
     entries[0].revision -= 1;
     assert_eq!(world.ok(ArchiveAction::ArchiveRecords { entries, segment }).events, []);
     assert_eq!(count::<Build>(&world), 2);
     assert_eq!(count::<ArchiveSegment>(&world), 0);
     archive(&mut world);
-    assert_eq!((count::<Build>(&world), count::<ArchiveSegment>(&world)), (1, 1), "it is due again at once");
+    assert_eq!(
+        (count::<Build>(&world), count::<ArchiveSegment>(&world)),
+        (1, 1),
+        "it is due again at once"
+    );
 }
 
 #[test]
@@ -209,7 +241,8 @@ fn longer_history_holds_for_what_ended_before() {
     assert_eq!(count::<Build>(&world), 1);
 }
 
-/// A world in which only the age of its artifact keeps the oldest of four releases, and that release.
+/// A world in which only the age of its artifact keeps the oldest of four releases, and that
+/// release.
 fn with_age_beyond_history() -> (World, Release) {
     let (mut world, file) = World::with_fleet(1, FILE);
     world.retain(Retention { age: Millis(1_000_000_000), ..history(1000) });
@@ -225,9 +258,18 @@ fn release_stays_in_state_while_the_age_keeps_its_artifact() {
     archive(&mut world);
     assert_eq!((count::<Build>(&world), count::<Release>(&world)), (1, 4));
     world.clone().start(&oldest.id, Purpose::Deploy).unwrap();
-    let entry = ArchiveEntry { due_at: oldest.created_at.plus(Millis(1_000_000_000)), what: Archivable::Release(oldest.id) };
-    assert!(world.tables.get::<ArchiveEntry>(&entry.key()).unwrap().is_some(), "it is not due before");
-    assert_eq!(decide_entry(&world.tables, &entry, entry.due_at).unwrap(), EntryDecision::Archive { revision: 0 });
+    let entry = ArchiveEntry {
+        due_at: oldest.created_at.plus(Millis(1_000_000_000)),
+        what: Archivable::Release(oldest.id),
+    };
+    assert!(
+        world.tables.get::<ArchiveEntry>(&entry.key()).unwrap().is_some(),
+        "it is not due before"
+    );
+    assert_eq!(
+        decide_entry(&world.tables, &entry, entry.due_at).unwrap(),
+        EntryDecision::Archive { revision: 0 }
+    );
     // The artifact is still there, as when later releases have it too.
     world.now = entry.due_at;
     archive(&mut world);
@@ -256,12 +298,23 @@ fn records_wait_until_a_segment_is_full_or_the_first_waited_long_enough() {
     assert_eq!(next_record_step(&world.tables, world.now, &settings).unwrap(), None);
     let later = world.now.plus(settings.wait);
     let step = next_record_step(&world.tables, later, &settings).unwrap();
-    assert!(matches!(step, Some(RecordStep::Seal(ArchiveKind::Builds, entries)) if entries.len() == 3));
+    assert!(
+        matches!(step, Some(RecordStep::Seal(ArchiveKind::Builds, entries)) if entries.len() == 3)
+    );
     for number in 0..ARCHIVED_AT_ONCE_MAX as u64 {
-        world.tables.put(&ArchiveEntry { due_at: Timestamp(2), what: Archivable::Build(BuildId(1000 + number)) }).unwrap();
+        world
+            .tables
+            .put(&ArchiveEntry {
+                due_at: Timestamp(2),
+                what: Archivable::Build(BuildId(1000 + number)),
+            })
+            .unwrap();
     }
     let step = next_record_step(&world.tables, world.now, &settings).unwrap();
-    assert!(matches!(step, Some(RecordStep::Postpone(gone)) if gone.len() == ARCHIVED_AT_ONCE_MAX), "what is gone is in the way");
+    assert!(
+        matches!(step, Some(RecordStep::Postpone(gone)) if gone.len() == ARCHIVED_AT_ONCE_MAX),
+        "what is gone is in the way"
+    );
 }
 
 /// Lets state name segments of builds, as if records had been archived.
@@ -282,13 +335,20 @@ fn oldest_segments_of_a_full_level_become_one_of_the_next() {
     assert_eq!((merge.kind, merge.level, merge.is_index), (ArchiveKind::Builds, 0, false));
     let numbers: Vec<u64> = merge.segments.iter().map(|segment| segment.number).collect();
     assert_eq!(numbers, (0..SEGMENTS_MERGED as u64).collect::<Vec<_>>());
-    let of =
-        |numbers: Vec<u64>, count| ArchiveAction::MergeSegments { level: 0, numbers, into: segment(ArchiveKind::Builds, count) };
+    let of = |numbers: Vec<u64>, count| ArchiveAction::MergeSegments {
+        level: 0,
+        numbers,
+        into: segment(ArchiveKind::Builds, count),
+    };
     assert_eq!(world.refused(of(vec![1, 2, 3], 30)), "invalid", "not the oldest");
     assert_eq!(world.refused(of(numbers.clone(), 9000)), "invalid", "more than there are");
     world.ok(of(numbers.clone(), 320));
     let left = segments_of(&world.tables, ArchiveKind::Builds).unwrap();
-    assert_eq!(left.iter().map(|segment| segment.level).collect::<Vec<_>>(), [0, 1], "the latest first");
+    assert_eq!(
+        left.iter().map(|segment| segment.level).collect::<Vec<_>>(),
+        [0, 1],
+        "the latest first"
+    );
     assert_eq!(world.refused(of(numbers, 320)), "invalid", "done before");
 }
 
@@ -359,7 +419,8 @@ fn last_release_of_a_removed_pipeline_keeps_its_number_taken() {
 fn events_are_forgotten_once_and_only_up_to_the_end_of_the_log() {
     let (mut world, file) = World::with_fleet(1, FILE);
     world.release(1, &file);
-    let events: Vec<Event> = world.applied.iter().flat_map(|applied| applied.events.clone()).collect();
+    let events: Vec<Event> =
+        world.applied.iter().flat_map(|applied| applied.events.clone()).collect();
     let cut = &events[5];
     let forget = |up_to: EventSeq, chain_head| ClusterAction::ArchiveEvents {
         up_to,
@@ -367,21 +428,36 @@ fn events_are_forgotten_once_and_only_up_to_the_end_of_the_log() {
         segment: segment(ArchiveKind::Events, 6),
         lost_up_to: None,
     };
-    assert_eq!(world.refused(forget(EventSeq { index: 9999, ordinal: 0 }, cut.chain_hash())), "invalid");
+    assert_eq!(
+        world.refused(forget(EventSeq { index: 9999, ordinal: 0 }, cut.chain_hash())),
+        "invalid"
+    );
     let last = events.last().unwrap();
     world.clone().ok(forget(last.seq, last.chain_hash()));
     let index = SegmentSummary { is_index: true, ..segment(ArchiveKind::Events, 6) };
     for segment in [segment(ArchiveKind::Builds, 6), index] {
-        let other = ClusterAction::ArchiveEvents { up_to: cut.seq, chain_head: cut.chain_hash(), segment, lost_up_to: None };
+        let other = ClusterAction::ArchiveEvents {
+            up_to: cut.seq,
+            chain_head: cut.chain_hash(),
+            segment,
+            lost_up_to: None,
+        };
         assert_eq!(world.refused(other), "invalid", "a segment of events has them");
     }
     world.ok(forget(cut.seq, cut.chain_hash()));
     let cluster: crate::cluster::Cluster = world.get(crate::tables::Key::all());
-    assert_eq!((cluster.events_archived_to, cluster.events_archived_head), (cut.seq, events[6].previous));
+    assert_eq!(
+        (cluster.events_archived_to, cluster.events_archived_head),
+        (cut.seq, events[6].previous)
+    );
     let last = world.applied.last().unwrap().events.last().unwrap();
     assert_eq!(last.kind, EventKind::ClusterEventsArchived);
     assert_eq!(world.refused(forget(cut.seq, cut.chain_hash())), "invalid", "it is gone");
-    assert_eq!(segments_of(&world.tables, ArchiveKind::Events).unwrap().len(), 1, "state names the segment");
+    assert_eq!(
+        segments_of(&world.tables, ArchiveKind::Events).unwrap().len(),
+        1,
+        "state names the segment"
+    );
 }
 
 #[test]

@@ -5,7 +5,9 @@ use crate::{
         testing::*,
         tests::builds::{end, failed, push_to, take},
     },
-    build::{AttemptEnd, Build, BuildState, LossReason, Phase, PhaseRecord, QueuedBuild, Resources},
+    build::{
+        AttemptEnd, Build, BuildState, LossReason, Phase, PhaseRecord, QueuedBuild, Resources,
+    },
     command::*,
     event::DataKey,
     pipeline::SkipReason,
@@ -38,7 +40,10 @@ fn phase_is_recorded_when_it_begins_and_when_it_ends() {
     let skipped = record(PhaseRecord { skipped: true, ..phase_record(Phase::Test) });
     assert_eq!(skipped.last().unwrap().data[&DataKey::Skipped], "true");
     let phases = &world.get::<Build>(key(build.0)).attempts[0].phases;
-    assert_eq!(phases.iter().map(|phase| phase.ended_at.is_some()).collect::<Vec<_>>(), [true, true]);
+    assert_eq!(
+        phases.iter().map(|phase| phase.ended_at.is_some()).collect::<Vec<_>>(),
+        [true, true]
+    );
 }
 
 #[test]
@@ -58,7 +63,9 @@ fn end_of_an_attempt_says_why_and_a_lost_one_queues_the_build_anew() {
 #[test]
 fn reason_of_a_loss_is_read_back_from_its_event() {
     let needs_more = LossReason::NeedsMore(Resources::default());
-    for reason in [LossReason::NotAcknowledged, LossReason::NotOnRunner, LossReason::RunnerSilent, needs_more] {
+    for reason in
+        [LossReason::NotAcknowledged, LossReason::NotOnRunner, LossReason::RunnerSilent, needs_more]
+    {
         let (mut world, _) = World::with_fleet(0, FILE);
         let build = world.request(1);
         take(&mut world, build, 1);
@@ -70,7 +77,10 @@ fn reason_of_a_loss_is_read_back_from_its_event() {
 
 #[test]
 fn build_avoids_the_runner_that_lost_it_unless_it_only_needed_more_resources() {
-    let needs_more = AttemptEnd::Lost(LossReason::NeedsMore(Resources { cpu_millis: 2000, ..Resources::default() }));
+    let needs_more = AttemptEnd::Lost(LossReason::NeedsMore(Resources {
+        cpu_millis: 2000,
+        ..Resources::default()
+    }));
     for (loss, avoided) in [(lost(), Some(name("r1"))), (needs_more, None)] {
         let (mut world, _) = World::with_fleet(0, FILE);
         let build = world.request(1);
@@ -82,7 +92,8 @@ fn build_avoids_the_runner_that_lost_it_unless_it_only_needed_more_resources() {
 
 #[test]
 fn push_that_is_delivered_twice_deploys_once() {
-    let (mut world, file) = World::with_fleet(2, &format!("{FILE}auto = [\"main\", \"release/*\"]\n"));
+    let (mut world, file) =
+        World::with_fleet(2, &format!("{FILE}auto = [\"main\", \"release/*\"]\n"));
     world.release(1, &file);
     let abort = |world: &mut World| {
         let rollout = world.deployment().next.unwrap();
@@ -121,7 +132,11 @@ fn build_is_building_once_its_runner_acknowledges_it() {
     let build = world.request(1);
     take(&mut world, build, 1);
     assert_eq!(world.get::<Build>(key(build.0)).state, BuildState::Building);
-    assert_eq!(world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None }).events, [], "said twice");
+    assert_eq!(
+        world.ok(BuildAction::Acknowledge { build, attempt: 1, unisolated: None }).events,
+        [],
+        "said twice"
+    );
 }
 
 #[test]
@@ -129,7 +144,11 @@ fn build_of_a_push_is_deployed_although_its_branch_has_moved_on() {
     let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\"]\n"));
     let build = world.request(1);
     let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
-    world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
+    world.ok(PipelineAction::SkipPush {
+        git_ref: "refs/heads/main".into(),
+        commit: Some(commit(2)),
+        pipelines,
+    });
     let release = world.built(build, 1, &file);
     assert_eq!(world.deployment().next.map(|id| world.rollout(id).head.release), Some(release));
 }

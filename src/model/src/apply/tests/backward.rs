@@ -1,4 +1,5 @@
-//! Going back in place: within the rollback's availability, one zone after the other, and with targets that do not come back.
+//! Going back in place: within the rollback's availability, one zone after the other, and with
+//! targets that do not come back.
 
 use crate::{
     apply::{
@@ -20,20 +21,32 @@ use crate::{
 /// A pipeline that is changed in place, and deployed as `deploy` says.
 pub(super) fn in_place(deploy: &str) -> PipelineFile {
     let text = FILE.replace("waves = [1, \"50%\", \"100%\"]\n", deploy);
-    PipelineFile::parse(&text.replace("command = [\"bin/web\"]", "command = [\"bin/web\"]\nstart = \"in-place\"")).unwrap()
+    PipelineFile::parse(
+        &text.replace("command = [\"bin/web\"]", "command = [\"bin/web\"]\nstart = \"in-place\""),
+    )
+    .unwrap()
 }
 
-/// Six targets of two zones that are changed in place, all on a bad release whose rollout was aborted.
+/// Six targets of two zones that are changed in place, all on a bad release whose rollout was
+/// aborted.
 pub(super) fn rolling_back() -> (World, RolloutId, ReleaseId) {
-    let file = in_place("strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = 3\nrollback = { max_unavailable = 2 }\n");
+    let file = in_place(
+        "strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = 3\nrollback = { max_unavailable = 2 }\n",
+    );
     let (mut world, _) = World::with_fleet(6, FILE);
     let good = world.deployed(1, &file);
     let bad = world.release(2, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     while world.rollout(id).sets.changed.len() < 6 {
         assert!(world.index < 5000, "the rollout does not get there");
-        let RolloutAction::AssignTargets { targets, .. } = change(&world, id, 0).unwrap() else { panic!("no change") };
-        world.ok(RolloutAction::AssignTargets { rollout: id, targets: targets.clone(), left_out: set([]) });
+        let RolloutAction::AssignTargets { targets, .. } = change(&world, id, 0).unwrap() else {
+            panic!("no change")
+        };
+        world.ok(RolloutAction::AssignTargets {
+            rollout: id,
+            targets: targets.clone(),
+            left_out: set([]),
+        });
         targets.iter().for_each(|target| world.report(target, Some(&bad), Progress::Healthy, true));
     }
     world.ok(RolloutAction::Abort { rollout: id, why: Some("it burns".into()) });
@@ -63,11 +76,15 @@ fn in_place_rollback_takes_one_zone_after_the_other() {
     let mut steps = Vec::new();
     while world.rollout(id).sets.reverted.len() < 6 {
         assert!(world.index < 5000, "the rollout does not get there");
-        let Some(RolloutAction::RevertTargets { targets, .. }) = change(&world, id, 0) else { panic!("no step") };
+        let Some(RolloutAction::RevertTargets { targets, .. }) = change(&world, id, 0) else {
+            panic!("no step")
+        };
         world.ok(revert(id, targets.clone()));
         let waiting = decide(&world, id, &set(0..6), &set([]), 1);
         assert!(matches!(waits(&waiting), WaitReason::Restoration { .. }), "{waiting:?}");
-        targets.iter().for_each(|target| world.report(target, Some(&good), Progress::Healthy, true));
+        targets
+            .iter()
+            .for_each(|target| world.report(target, Some(&good), Progress::Healthy, true));
         steps.push(Vec::from_iter(targets));
     }
     assert_eq!(steps, [vec![0, 2], vec![4], vec![1, 3], vec![5]]);
@@ -92,13 +109,31 @@ fn in_place_rollback_is_refused_beyond_its_bounds() {
 fn in_place_rollback_gives_up_targets_only_after_the_recorded_deadline() {
     let (mut world, id, _) = rolling_back();
     world.ok(revert(id, [0, 2]));
-    let Some(RolloutAction::RecordElapsed { elapsed, .. }) = change(&world, id, LATE) else { panic!("not recorded first") };
+    let Some(RolloutAction::RecordElapsed { elapsed, .. }) = change(&world, id, LATE) else {
+        panic!("not recorded first")
+    };
     assert_eq!(world.refused(revert(id, [4])), "too_many_unavailable");
-    let stale = RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 0, targets_assigned: 6, elapsed };
+    let stale = RolloutAction::RecordElapsed {
+        rollout: id,
+        wave: 0,
+        step: 0,
+        targets_assigned: 6,
+        elapsed,
+    };
     assert_eq!(world.refused(stale), "illegal_transition", "that was the batch before");
-    world.ok(RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 0, targets_assigned: 8, elapsed });
+    world.ok(RolloutAction::RecordElapsed {
+        rollout: id,
+        wave: 0,
+        step: 0,
+        targets_assigned: 8,
+        elapsed,
+    });
     assert_eq!(change(&world, id, LATE), Some(revert(id, [4])), "the disturbed zone comes first");
-    assert_eq!(world.refused(revert(id, [1, 4])), "too_many_unavailable", "the deadline excuses none of a later step");
+    assert_eq!(
+        world.refused(revert(id, [1, 4])),
+        "too_many_unavailable",
+        "the deadline excuses none of a later step"
+    );
     world.ok(revert(id, [4]));
     assert_eq!(world.rollout(id).sets.given_up, set([0, 2]));
     assert_eq!(world.refused(revert(id, [1])), "too_many_unavailable", "the third is on its way");
@@ -114,13 +149,16 @@ fn target_that_missed_the_deadline_of_a_rollback_counts_for_the_next_one() {
     world.ok(late);
     let back = world.start(&good, Purpose::Rollback).unwrap();
     assert_eq!(world.rollout(back).sets.disturbed, set([0, 2]));
-    let other_zone = RolloutAction::AssignTargets { rollout: back, targets: set([1]), left_out: set([]) };
+    let other_zone =
+        RolloutAction::AssignTargets { rollout: back, targets: set([1]), left_out: set([]) };
     assert_eq!(world.refused(other_zone), "too_many_unavailable");
 }
 
 #[test]
 fn target_that_was_down_and_serves_again_counts_when_it_goes_back() {
-    let file = in_place("strategy = \"rolling\"\nmax_unavailable = 3\nrollback = { max_unavailable = 1 }\n");
+    let file = in_place(
+        "strategy = \"rolling\"\nmax_unavailable = 3\nrollback = { max_unavailable = 1 }\n",
+    );
     let (mut world, _) = World::with_fleet(4, FILE);
     let good = world.deployed(1, &file);
     let bad = world.release(2, &file);
@@ -130,7 +168,15 @@ fn target_that_was_down_and_serves_again_counts_when_it_goes_back() {
     world.report(1, Some(&bad), Progress::Healthy, true);
     let (pipeline, release) = (name("shop"), Some(good));
     let (progress, instances) = (Progress::Healthy, Vec::new());
-    let recovered = Report { pipeline, release, assigned_by: None, progress, serving: true, instances, failure: None };
+    let recovered = Report {
+        pipeline,
+        release,
+        assigned_by: None,
+        progress,
+        serving: true,
+        instances,
+        failure: None,
+    };
     world.ok(world.reports(vec![(0, recovered)]));
     world.ok(RolloutAction::Abort { rollout: id, why: Some("it burns".into()) });
     assert_eq!(world.refused(revert(id, [0, 1])), "too_many_unavailable");
@@ -140,7 +186,8 @@ fn target_that_was_down_and_serves_again_counts_when_it_goes_back() {
 
 #[test]
 fn first_deploy_in_place_stops_at_once_when_aborted() {
-    let text = FILE.replace("command = [\"bin/web\"]", "command = [\"bin/web\"]\nstart = \"in-place\"");
+    let text =
+        FILE.replace("command = [\"bin/web\"]", "command = [\"bin/web\"]\nstart = \"in-place\"");
     let (mut world, file) = World::with_fleet(4, &text.replace("[1, \"50%\", ", "["));
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
@@ -170,16 +217,25 @@ fn aborted_rollback_waits_for_a_connected_target_that_its_plan_left_out() {
     let mut overdue = world.clone();
     miss_deadline(&mut overdue, back);
     let late = step(&overdue, Millis::from_secs(LATE)).action;
-    assert_eq!(late, Some(RolloutAction::FinishRollback { rollout: back, unreachable: set([]) }), "it is connected");
+    assert_eq!(
+        late,
+        Some(RolloutAction::FinishRollback { rollout: back, unreachable: set([]) }),
+        "it is connected"
+    );
     world.report(canary, Some(&second), Progress::Healthy, true);
     world.ok(step(&world, Millis(0)).action.unwrap());
     let rollout = world.rollout(back);
-    assert!(rollout.state == RolloutState::RolledBack && rollout.sets.left_out.is_empty(), "{rollout:?}");
+    assert!(
+        rollout.state == RolloutState::RolledBack && rollout.sets.left_out.is_empty(),
+        "{rollout:?}"
+    );
 }
 
 #[test]
 fn rollback_counts_what_the_rollout_before_it_broke() {
-    let file = in_place("strategy = \"rolling\"\nmax_unavailable = 3\nmax_failures = 3\nrollback = { max_unavailable = 3 }\n");
+    let file = in_place(
+        "strategy = \"rolling\"\nmax_unavailable = 3\nmax_failures = 3\nrollback = { max_unavailable = 3 }\n",
+    );
     let (mut world, _) = World::with_fleet(8, FILE);
     let step = |world: &World, id| decide(world, id, &set(0..8), &set([]), 0).action;
     let good = world.deployed(1, &file);
@@ -191,9 +247,15 @@ fn rollback_counts_what_the_rollout_before_it_broke() {
     world.report(0, Some(&bad), Progress::Healthy, true);
     world.report(1, Some(&bad), Progress::Failed, false);
     let back = world.start(&good, Purpose::Rollback).unwrap();
-    let Some(RolloutAction::AssignTargets { targets, .. }) = step(&world, back) else { panic!("no step") };
+    let Some(RolloutAction::AssignTargets { targets, .. }) = step(&world, back) else {
+        panic!("no step")
+    };
     assert_eq!(targets, set([0, 1, 2, 7]), "what is at risk or down at once, and one more");
-    let too_many = RolloutAction::AssignTargets { rollout: back, targets: set([0, 1, 2, 3, 7]), left_out: set([]) };
+    let too_many = RolloutAction::AssignTargets {
+        rollout: back,
+        targets: set([0, 1, 2, 3, 7]),
+        left_out: set([]),
+    };
     assert_eq!(world.refused(too_many), "too_many_unavailable");
     world.ok(RolloutAction::AssignTargets { rollout: back, targets, left_out: set([]) });
     assert_eq!(world.rollout(back).sets.down_before, set([7]));
@@ -201,7 +263,9 @@ fn rollback_counts_what_the_rollout_before_it_broke() {
     let next = decide(&world, back, &set(0..8), &set([]), 0);
     assert!(matches!(waits(&next), WaitReason::Convergence { .. }), "{next:?}");
     world.report(1, Some(&good), Progress::Healthy, true);
-    let Some(RolloutAction::AssignTargets { targets, .. }) = step(&world, back) else { panic!("no step") };
+    let Some(RolloutAction::AssignTargets { targets, .. }) = step(&world, back) else {
+        panic!("no step")
+    };
     assert_eq!(targets, set([3]));
 }
 
@@ -209,7 +273,8 @@ fn rollback_counts_what_the_rollout_before_it_broke() {
 fn target_that_a_preempted_rollout_left_changing_counts_through_every_further_preemption() {
     let (mut world, _) = World::with_fleet(4, FILE);
     let deploy = "strategy = \"rolling\"\nmax_unavailable = 1\n";
-    let file = PipelineFile::parse(&FILE.replace("waves = [1, \"50%\", \"100%\"]\n", deploy)).unwrap();
+    let file =
+        PipelineFile::parse(&FILE.replace("waves = [1, \"50%\", \"100%\"]\n", deploy)).unwrap();
     let good = world.deployed(1, &file);
     let again = world.start(&good, Purpose::Deploy).unwrap();
     world.ok(decide(&world, again, &set(0..4), &set([]), 0).action.unwrap());
@@ -222,14 +287,19 @@ fn target_that_a_preempted_rollout_left_changing_counts_through_every_further_pr
     world.ok(decide(&world, second, &set(0..4), &set([]), 0).action.unwrap());
     (1..4).for_each(|target| world.report(target, Some(&good), Progress::Healthy, true));
     world.report(0, Some(&good), Progress::Unhealthy, false);
-    assert!(world.rollout(second).sets.down_before.is_empty(), "it served until a rollout changed it");
+    assert!(
+        world.rollout(second).sets.down_before.is_empty(),
+        "it served until a rollout changed it"
+    );
     let next = decide(&world, second, &set(0..4), &set([]), 0);
     assert!(matches!(verdict(&next), Some((Verdict::Fail, _))), "{next:?}");
 }
 
 /// Four targets of which an in-place rollout was changing `broken` when a rollback took its place.
 fn preempted(broken: u32) -> (World, RolloutId, RolloutId, ReleaseId) {
-    let file = in_place(&format!("strategy = \"rolling\"\nmax_unavailable = {broken}\nrollback = {{ max_unavailable = 1 }}\n"));
+    let file = in_place(&format!(
+        "strategy = \"rolling\"\nmax_unavailable = {broken}\nrollback = {{ max_unavailable = 1 }}\n"
+    ));
     let (mut world, _) = World::with_fleet(4, FILE);
     let good = world.deployed(1, &file);
     let bad = world.release(2, &file);
@@ -243,11 +313,21 @@ fn preempted(broken: u32) -> (World, RolloutId, RolloutId, ReleaseId) {
 #[test]
 fn target_that_recovers_before_the_rollback_changes_it_is_no_longer_free() {
     let (mut world, forward, back, bad) = preempted(2);
-    let both = RolloutAction::AssignTargets { rollout: back, targets: set([0, 1]), left_out: set([]) };
+    let both =
+        RolloutAction::AssignTargets { rollout: back, targets: set([0, 1]), left_out: set([]) };
     world.clone().ok(both.clone());
-    let (pipeline, release, assigned_by) = (name("shop"), Some(bad), Some(AssignedBy::Change(forward)));
+    let (pipeline, release, assigned_by) =
+        (name("shop"), Some(bad), Some(AssignedBy::Change(forward)));
     let (progress, instances) = (Progress::Healthy, Vec::new());
-    let late = Report { pipeline, release, assigned_by, progress, serving: true, instances, failure: None };
+    let late = Report {
+        pipeline,
+        release,
+        assigned_by,
+        progress,
+        serving: true,
+        instances,
+        failure: None,
+    };
     world.ok(world.reports(vec![(0, Report { assigned_by: None, ..late.clone() })]));
     assert_eq!(world.rollout(back).sets.disturbed, set([0, 1]), "that may be from before the step");
     world.ok(world.reports(vec![(0, late)]));
@@ -264,7 +344,9 @@ fn rollback_asks_the_targets_at_risk_whether_they_have_recovered() {
     world.report(0, Some(&bad), Progress::Healthy, true);
     world.report(1, Some(&bad), Progress::Failed, false);
     assert_eq!([0, 1].map(|target| world.assigned_by(target)), [None, asked]);
-    let Some(RolloutAction::AssignTargets { targets, .. }) = decide(&world, back, &set(0..4), &set([]), 0).action else {
+    let Some(RolloutAction::AssignTargets { targets, .. }) =
+        decide(&world, back, &set(0..4), &set([]), 0).action
+    else {
         panic!("no step")
     };
     assert_eq!(targets, set([1]), "the one that serves again waits for the one that is down");
@@ -305,7 +387,12 @@ fn preempted_release_is_quarantined_only_if_a_target_got_it() {
     let forward = world.start(&new, Purpose::Deploy).unwrap();
     let quarantined_by_rollback = |mut world: World| {
         world.start(&good, Purpose::Rollback).unwrap();
-        world.deployment().quarantined.into_iter().map(|quarantined| quarantined.release).collect::<Vec<_>>()
+        world
+            .deployment()
+            .quarantined
+            .into_iter()
+            .map(|quarantined| quarantined.release)
+            .collect::<Vec<_>>()
     };
     assert_eq!(quarantined_by_rollback(world.clone()), []);
     world.change_wave(forward);
@@ -315,7 +402,10 @@ fn preempted_release_is_quarantined_only_if_a_target_got_it() {
 #[test]
 fn release_is_tried_again_for_a_new_step_but_not_for_a_takeover() {
     let (change, takeover) = (AssignedBy::Change(RolloutId(2)), AssignedBy::TakeOver(RolloutId(2)));
-    assert_eq!([None, Some(takeover), Some(change)].map(|before| change.is_new_attempt(before)), [true, true, false]);
+    assert_eq!(
+        [None, Some(takeover), Some(change)].map(|before| change.is_new_attempt(before)),
+        [true, true, false]
+    );
     assert!(!takeover.is_new_attempt(Some(AssignedBy::Change(RolloutId(1)))));
 }
 
@@ -325,9 +415,18 @@ fn target_that_was_going_back_recovers_under_the_next_rollback() {
     world.ok(revert(aborted, [0, 2]));
     let back = world.start(&good, Purpose::Rollback).unwrap();
     assert_eq!(world.rollout(back).sets.disturbed, set([0, 2]));
-    let (pipeline, release, assigned_by) = (name("shop"), Some(good), Some(AssignedBy::Revert(aborted)));
+    let (pipeline, release, assigned_by) =
+        (name("shop"), Some(good), Some(AssignedBy::Revert(aborted)));
     let (progress, instances) = (Progress::Healthy, Vec::new());
-    let report = Report { pipeline, release, assigned_by, progress, serving: true, instances, failure: None };
+    let report = Report {
+        pipeline,
+        release,
+        assigned_by,
+        progress,
+        serving: true,
+        instances,
+        failure: None,
+    };
     world.ok(world.reports(vec![(0, report)]));
     assert_eq!(world.rollout(back).sets.disturbed, set([2]));
 }
@@ -335,7 +434,8 @@ fn target_that_was_going_back_recovers_under_the_next_rollback() {
 #[test]
 fn target_at_risk_that_was_left_out_counts_again_once_it_is_back() {
     let (mut world, _, back, _) = preempted(1);
-    let change = |targets| RolloutAction::AssignTargets { rollout: back, targets, left_out: set([]) };
+    let change =
+        |targets| RolloutAction::AssignTargets { rollout: back, targets, left_out: set([]) };
     world.connect(1, &set(1..4));
     world.ok(FleetAction::DeclareLost { targets: set([0]) });
     world.ok(RolloutAction::AssignTargets { rollout: back, targets: set([]), left_out: set([0]) });
@@ -356,12 +456,25 @@ fn report_from_before_a_step_does_not_answer_it() {
     let canary = world.wave_targets(id).min().unwrap();
     world.ok(RolloutAction::Abort { rollout: id, why: Some("a mistake".into()) });
     world.ok(revert(id, [canary]));
-    assert!(world.rollout(id).sets.restored.is_empty(), "it may have begun to change since it said that it is healthy");
+    assert!(
+        world.rollout(id).sets.restored.is_empty(),
+        "it may have begun to change since it said that it is healthy"
+    );
     let (pipeline, release) = (name("shop"), Some(good.clone()));
     let (progress, instances) = (Progress::Healthy, Vec::new());
-    let before = Report { pipeline, release, assigned_by: None, progress, serving: true, instances, failure: None };
-    let late =
-        world.reports(vec![(canary, Report { assigned_by: Some(AssignedBy::Change(id)), ..before.clone() }), (canary, before)]);
+    let before = Report {
+        pipeline,
+        release,
+        assigned_by: None,
+        progress,
+        serving: true,
+        instances,
+        failure: None,
+    };
+    let late = world.reports(vec![
+        (canary, Report { assigned_by: Some(AssignedBy::Change(id)), ..before.clone() }),
+        (canary, before),
+    ]);
     world.ok(late);
     let next = decide(&world, id, &set(0..4), &set([]), 0);
     assert!(matches!(waits(&next), WaitReason::Restoration { .. }), "{next:?}");

@@ -21,9 +21,12 @@ use crate::{
 const ANY_ZONES: &str = "";
 const ONE_ZONE: &str = "spread = \"zone\"\n";
 
-/// A rollout that changes two of `count` targets at a time, in place. Each is alone in its chunk. Also returns the stable release.
+/// A rollout that changes two of `count` targets at a time, in place. Each is alone in its chunk.
+/// Also returns the stable release.
 fn rolling(count: u32, spread: &str) -> (World, RolloutId, ReleaseId) {
-    let file = in_place(&format!("strategy = \"rolling\"\nmax_unavailable = 2\nrollback = {{ max_unavailable = 2 }}\n{spread}"));
+    let file = in_place(&format!(
+        "strategy = \"rolling\"\nmax_unavailable = 2\nrollback = {{ max_unavailable = 2 }}\n{spread}"
+    ));
     let (mut world, _) = World::with_sparse_fleet(count, 1, FILE);
     let stable = world.deployed(1, &file);
     let release = world.release(2, &file);
@@ -89,7 +92,11 @@ fn batch_is_refused_while_targets_of_other_chunks_are_unavailable() {
     world.ok(assign(id, 2));
     report(&mut world, 1, Progress::Healthy, true);
     report(&mut world, 0, Progress::Failed, false);
-    assert_eq!(world.refused(assign(id, 3)), "too_many_unavailable", "a chunk that was done counts again");
+    assert_eq!(
+        world.refused(assign(id, 3)),
+        "too_many_unavailable",
+        "a chunk that was done counts again"
+    );
 }
 
 #[test]
@@ -114,7 +121,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let targets = |max| vec((0..TARGETS).prop_map(target), 0..=max).prop_map(RoaringBitmap::from_iter);
+    let targets =
+        |max| vec((0..TARGETS).prop_map(target), 0..=max).prop_map(RoaringBitmap::from_iter);
     let progress = prop_oneof![Just(Progress::Starting), Just(Progress::Failed)];
     prop_oneof![
         16 => (targets(2), targets(1)).prop_map(|(targets, left_out)| Step::Batch(targets, left_out)),
@@ -127,7 +135,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Applies `batch`, and the same to a copy whose head does not know its unsettled chunks, so that all are read.
+/// Applies `batch`, and the same to a copy whose head does not know its unsettled chunks, so that
+/// all are read.
 fn assert_same_as_with_all_chunks(world: &mut World, id: RolloutId, batch: RolloutAction) {
     let mut whole = world.clone();
     whole.put(&RolloutHead { unsettled_chunks: None, ..world.rollout(id).head });

@@ -11,13 +11,18 @@ use crate::{
         observation::{Progress, Report, ReportOrigin, TargetReports},
     },
     ids::{AgentId, BuildId},
-    pipeline::{PipelineEdit, RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX, SkipReason, Source},
+    pipeline::{
+        PipelineEdit, RETAINED_RELEASES_MAX, Retention, SKIPPED_AT_ONCE_MAX, SkipReason, Source,
+    },
     rollout::FORMER_RELEASES_KEPT,
     units::Timestamp,
 };
 
 /// Applies `accepted` on a new fleet each, and sees that each of `refused` is invalid there.
-fn check<A: Into<Action>>(accepted: impl IntoIterator<Item = A>, refused: impl IntoIterator<Item = A>) {
+fn check<A: Into<Action>>(
+    accepted: impl IntoIterator<Item = A>,
+    refused: impl IntoIterator<Item = A>,
+) {
     let (world, _) = World::with_fleet(1, FILE);
     for action in accepted {
         world.clone().ok(action);
@@ -32,7 +37,9 @@ fn check<A: Into<Action>>(accepted: impl IntoIterator<Item = A>, refused: impl I
 fn target_describes_itself_in_a_hundred_bytes_and_leaves_system_ports_alone() {
     let zone = |zone: &str| FleetAction::Join { info: TargetInfo { zone: zone.into(), ..info(1) } };
     check([zone(&"x".repeat(100))], [zone(""), zone(&"x".repeat(101)), zone("a\0b")]);
-    let ports = |first, last| FleetAction::Join { info: TargetInfo { ports: PortRange { first, last }, ..info(1) } };
+    let ports = |first, last| FleetAction::Join {
+        info: TargetInfo { ports: PortRange { first, last }, ..info(1) },
+    };
     check([ports(1024, 1025), ports(20_000, 29_999)], [ports(1023, 1100), ports(1024, 1024)]);
 }
 
@@ -40,12 +47,22 @@ fn target_describes_itself_in_a_hundred_bytes_and_leaves_system_ports_alone() {
 fn target_has_at_most_32_labels_of_a_hundred_bytes() {
     let labels = |count: usize, name: usize, value: &str| {
         let label = |number| (format!("{number:0name$}"), value.to_owned());
-        FleetAction::Join { info: TargetInfo { labels: (0..count).map(label).collect(), ..info(1) } }
+        FleetAction::Join {
+            info: TargetInfo { labels: (0..count).map(label).collect(), ..info(1) },
+        }
     };
     let long = "x".repeat(100);
     let nameless = TargetInfo { labels: BTreeMap::from([(String::new(), "x".into())]), ..info(1) };
-    let refused = [labels(LABELS_MAX + 1, 2, "x"), labels(1, 101, "x"), labels(1, 2, &format!("{long}x")), labels(1, 2, "a\nb")];
-    check([labels(LABELS_MAX, 100, &long)], refused.into_iter().chain([FleetAction::Join { info: nameless }]));
+    let refused = [
+        labels(LABELS_MAX + 1, 2, "x"),
+        labels(1, 101, "x"),
+        labels(1, 2, &format!("{long}x")),
+        labels(1, 2, "a\nb"),
+    ];
+    check(
+        [labels(LABELS_MAX, 100, &long)],
+        refused.into_iter().chain([FleetAction::Join { info: nameless }]),
+    );
 }
 
 #[test]
@@ -61,7 +78,12 @@ fn pipeline_has_an_address_and_a_path_that_git_can_use() {
     let of_address = |address: &str| create(address, "swell.toml");
     check(
         [of_address(&"/x".repeat(1000))],
-        [of_address(&("/x".repeat(1000) + "x")), of_address("ext::id"), of_address(""), of_address("a\nb")],
+        [
+            of_address(&("/x".repeat(1000) + "x")),
+            of_address("ext::id"),
+            of_address(""),
+            of_address("a\nb"),
+        ],
     );
     let of_file = |file: &str| create("https://git.example/p", file);
     let refused = [&*"x".repeat(501), "/swell.toml", "a//swell.toml", "a\nb"].map(of_file);
@@ -75,7 +97,10 @@ fn pipeline_retains_at_least_what_a_rollback_needs_and_at_most_a_thousand_releas
         edit: PipelineEdit { retention_releases: Some(releases), ..PipelineEdit::default() },
     };
     let least = FORMER_RELEASES_KEPT as u32;
-    check([least, RETAINED_RELEASES_MAX].map(retain), [least - 1, RETAINED_RELEASES_MAX + 1].map(retain));
+    check(
+        [least, RETAINED_RELEASES_MAX].map(retain),
+        [least - 1, RETAINED_RELEASES_MAX + 1].map(retain),
+    );
 }
 
 #[test]
@@ -90,7 +115,9 @@ fn pipelines_that_skip_a_push_at_once_are_bounded() {
     let skip = |count| PipelineAction::SkipPush {
         git_ref: "refs/heads/main".into(),
         commit: Some(commit(1)),
-        pipelines: (0..count).map(|number| (name(&format!("p{number}")), SkipReason::NoMatchingPath)).collect(),
+        pipelines: (0..count)
+            .map(|number| (name(&format!("p{number}")), SkipReason::NoMatchingPath))
+            .collect(),
     };
     check([skip(SKIPPED_AT_ONCE_MAX)], [skip(SKIPPED_AT_ONCE_MAX + 1)]);
 }
@@ -98,10 +125,24 @@ fn pipelines_that_skip_a_push_at_once_are_bounded() {
 #[test]
 fn batch_holds_at_most_ten_thousand_reports() {
     let (pipeline, progress, instances) = (name("shop"), Progress::Stopped, Vec::new());
-    let report = Report { pipeline, release: None, assigned_by: None, progress, serving: false, instances, failure: None };
+    let report = Report {
+        pipeline,
+        release: None,
+        assigned_by: None,
+        progress,
+        serving: false,
+        instances,
+        failure: None,
+    };
     let batch = |count| {
         let origin = ReportOrigin { agent: AgentId("agent-0".into()), incarnation: 1, sequence: 1 };
-        FleetAction::RecordReports { targets: vec![TargetReports { target: 0, origin, reports: vec![report.clone(); count] }] }
+        FleetAction::RecordReports {
+            targets: vec![TargetReports {
+                target: 0,
+                origin,
+                reports: vec![report.clone(); count],
+            }],
+        }
     };
     check([batch(10_000)], [batch(10_001)]);
 }

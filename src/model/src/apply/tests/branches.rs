@@ -3,8 +3,8 @@
 use crate::{
     apply::testing::{FILE, World, artifact, commit, name},
     build::{
-        Build, BuildState, Cause, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX, assignment::may_fetch, queue::scheduler_input,
-        secrets::logins_of,
+        Build, BuildState, Cause, PipelineLoad, Resources, apply::OPEN_BUILDS_MAX,
+        assignment::may_fetch, queue::scheduler_input, secrets::logins_of,
     },
     command::{BuildAction, RepositoryAction},
     event::Subject,
@@ -28,7 +28,12 @@ fn world() -> World {
 }
 
 fn push(branch: &str, old: Option<u8>, new: Option<u8>, is_forced: bool) -> RepositoryAction {
-    let update = RefUpdate { name: format!("refs/heads/{branch}"), old: old.map(commit), new: new.map(commit), is_forced };
+    let update = RefUpdate {
+        name: format!("refs/heads/{branch}"),
+        old: old.map(commit),
+        new: new.map(commit),
+        is_forced,
+    };
     RepositoryAction::Push { repository: name("code"), updates: vec![update], bundle: None }
 }
 
@@ -42,12 +47,27 @@ fn unprotect(branch: &str) -> RepositoryAction {
 
 fn request(branch: &str, number: u8) -> BuildAction {
     let (git_ref, resources) = (format!("refs/heads/{branch}"), Resources::default());
-    BuildAction::Request { pipeline: name("shop"), commit: commit(number), git_ref, cause: Cause::Push, again: false, resources }
+    BuildAction::Request {
+        pipeline: name("shop"),
+        commit: commit(number),
+        git_ref,
+        cause: Cause::Push,
+        again: false,
+        resources,
+    }
 }
 
 fn build_for(world: &mut World, git_ref: &str, number: u8, cause: Cause) -> BuildId {
-    let (pipeline, commit, again, resources) = (name("shop"), commit(number), cause != Cause::Push, Resources::default());
-    let applied = world.ok(BuildAction::Request { pipeline, commit, git_ref: git_ref.into(), cause, again, resources });
+    let (pipeline, commit, again, resources) =
+        (name("shop"), commit(number), cause != Cause::Push, Resources::default());
+    let applied = world.ok(BuildAction::Request {
+        pipeline,
+        commit,
+        git_ref: git_ref.into(),
+        cause,
+        again,
+        resources,
+    });
     let Subject::Build(build) = applied.outcome.subject else { panic!("not a build") };
     build
 }
@@ -60,7 +80,11 @@ fn protected_branch_only_gains_commits_until_it_is_unprotected() {
         world.ok(push(other, None, Some(1), false));
         world.ok(push(other, Some(1), None, false));
     }
-    assert_eq!(world.refused(unprotect("release/1")), "invalid", "the pattern would still protect it");
+    assert_eq!(
+        world.refused(unprotect("release/1")),
+        "invalid",
+        "the pattern would still protect it"
+    );
     for (branch, pattern) in [("main", "main"), ("release/1", "release/*")] {
         world.ok(push(branch, None, Some(1), false));
         world.ok(push(branch, Some(1), Some(2), false));
@@ -90,7 +114,9 @@ fn protected_patterns_are_well_formed_and_few() {
 #[test]
 fn default_branch_is_built_before_older_builds_and_when_other_branches_fill_the_queue() {
     let mut world = world();
-    let next = |world: &World| scheduler_input(&world.tables, &[name("r1")].into()).unwrap().schedule().assign[0].0;
+    let next = |world: &World| {
+        scheduler_input(&world.tables, &[name("r1")].into()).unwrap().schedule().assign[0].0
+    };
     world.ok(request("a", 1));
     world.ok(request("b", 2));
     let BuildId(first) = next(&world);
@@ -103,7 +129,9 @@ fn default_branch_is_built_before_older_builds_and_when_other_branches_fill_the_
 #[test]
 fn build_has_the_short_name_of_its_branch_and_none_for_a_tag_or_a_fork() {
     let mut world = world();
-    for (git_ref, expected) in [("refs/heads/release/7", Some("release/7")), ("refs/tags/v7", None), (FORK, None)] {
+    for (git_ref, expected) in
+        [("refs/heads/release/7", Some("release/7")), ("refs/tags/v7", None), (FORK, None)]
+    {
         let build = build_for(&mut world, git_ref, 1, Cause::Manual);
         assert_eq!(world.get::<Build>(key(build.0)).branch(), expected);
     }
@@ -113,7 +141,11 @@ fn build_has_the_short_name_of_its_branch_and_none_for_a_tag_or_a_fork() {
 fn commit_of_a_fork_is_built_again_once_it_is_merged() {
     let mut world = world();
     let of_fork = build_for(&mut world, FORK, 1, Cause::Push);
-    assert_eq!(build_for(&mut world, FORK, 1, Cause::Push), of_fork, "the same push, delivered again");
+    assert_eq!(
+        build_for(&mut world, FORK, 1, Cause::Push),
+        of_fork,
+        "the same push, delivered again"
+    );
     assert_ne!(build_for(&mut world, MAIN, 1, Cause::Push), of_fork);
 }
 
@@ -121,12 +153,21 @@ fn commit_of_a_fork_is_built_again_once_it_is_merged() {
 fn runner_fetches_only_the_source_of_its_attempt_and_its_submodules_unless_it_builds_a_fork() {
     for (git_ref, expected) in [(MAIN, [true, true, false]), (FORK, [true, false, false])] {
         let mut world = world();
-        let access = SourceAccess { submodule_repositories: [name("lib")].into(), ..SourceAccess::default() };
+        let access = SourceAccess {
+            submodule_repositories: [name("lib")].into(),
+            ..SourceAccess::default()
+        };
         world.put(&Pipeline { access, ..world.get(key("shop")) });
         let build = build_for(&mut world, git_ref, 1, Cause::Push);
         world.ok(BuildAction::Assign { build, runner: name("r1") });
-        let fetches = |runner: &str, repository: &str| may_fetch(&world.tables, &name(runner), &name(repository)).unwrap();
-        assert_eq!(["code", "lib", "other"].map(|repository| fetches("r1", repository)), expected, "{git_ref}");
+        let fetches = |runner: &str, repository: &str| {
+            may_fetch(&world.tables, &name(runner), &name(repository)).unwrap()
+        };
+        assert_eq!(
+            ["code", "lib", "other"].map(|repository| fetches("r1", repository)),
+            expected,
+            "{git_ref}"
+        );
         assert!(!fetches("r2", "code"), "it has no attempt");
     }
 }
@@ -134,7 +175,12 @@ fn runner_fetches_only_the_source_of_its_attempt_and_its_submodules_unless_it_bu
 #[test]
 fn fork_is_checked_out_with_no_login_but_that_of_the_source() {
     let (mut world, _) = World::with_fleet(0, FILE);
-    let login = |address: &str| GitLogin { address: address.into(), secret: name("key"), user: None, host_keys: Vec::new() };
+    let login = |address: &str| GitLogin {
+        address: address.into(),
+        secret: name("key"),
+        user: None,
+        host_keys: Vec::new(),
+    };
     let logins = ["https://git.example/lib", "https://git.example/shop"].map(login);
     let access = SourceAccess { logins: logins.to_vec(), ..SourceAccess::default() };
     let pipeline = Pipeline { access, ..world.get(key("shop")) };
@@ -159,7 +205,13 @@ fn import_is_the_default_release_unless_it_names_another_branch() {
     for (git_ref, expected) in [("HEAD", Some(1)), (MAIN, Some(1)), (TOPIC, None)] {
         let (mut world, file) = (world(), Box::new(PipelineFile::parse(FILE).unwrap()));
         let (pipeline, commit, artifact) = (name("shop"), commit(1), artifact(1));
-        world.ok(BuildAction::ImportArtifact { pipeline, commit, git_ref: git_ref.into(), artifact, file });
+        world.ok(BuildAction::ImportArtifact {
+            pipeline,
+            commit,
+            git_ref: git_ref.into(),
+            artifact,
+            file,
+        });
         assert_eq!(world.get::<Pipeline>(key("shop")).default_release, expected, "{git_ref}");
     }
 }
@@ -194,7 +246,13 @@ fn default_release_of_the_head_is_replaced_by_an_import_and_not_by_a_push_that_w
     world.built(taken_back, 2, &file);
     assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(1));
     let (git_ref, file) = (MAIN.into(), Box::new(file));
-    world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(3), git_ref, artifact: artifact(3), file });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("shop"),
+        commit: commit(3),
+        git_ref,
+        artifact: artifact(3),
+        file,
+    });
     assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(3));
 }
 

@@ -6,8 +6,8 @@ use crate::{
     apply::testing::*,
     build::apply::OPEN_BUILDS_MAX,
     build::{
-        AttemptEnd, Build, BuildCount, BuildFailure, BuildState, Cause, LiveAttempt, OpenBuild, Phase, PipelineLoad, QueuedBuild,
-        QueuedByRef, Resources, RunnerLoad,
+        AttemptEnd, Build, BuildCount, BuildFailure, BuildState, Cause, LiveAttempt, OpenBuild,
+        Phase, PipelineLoad, QueuedBuild, QueuedByRef, Resources, RunnerLoad,
     },
     change::Change,
     command::*,
@@ -40,7 +40,12 @@ fn reach(world: &mut World, build: BuildId, attempt: u32, last: Phase) {
 }
 
 pub(super) fn failed(phase: Phase) -> AttemptEnd {
-    AttemptEnd::Failed(BuildFailure { phase, reason: "exit 1".into(), hint: String::new(), output: "ä".repeat(5000) })
+    AttemptEnd::Failed(BuildFailure {
+        phase,
+        reason: "exit 1".into(),
+        hint: String::new(),
+        output: "ä".repeat(5000),
+    })
 }
 
 pub(super) fn end(build: BuildId, attempt: u32, end: AttemptEnd) -> BuildAction {
@@ -58,7 +63,10 @@ fn build_with_lost_attempts_is_requeued_three_times() {
         assert_eq!(world.refused(end(build, attempt, lost())), "stale_attempt");
     }
     assert_eq!(state(&world, build), BuildState::Exhausted);
-    assert_eq!(world.refused(BuildAction::Assign { build, runner: name("r1") }), "illegal_transition");
+    assert_eq!(
+        world.refused(BuildAction::Assign { build, runner: name("r1") }),
+        "illegal_transition"
+    );
     let retried = world.ok(BuildAction::Retry { build }).outcome.subject;
     assert_ne!(retried, Subject::Build(build));
 }
@@ -82,12 +90,25 @@ fn assignment_is_refused_beyond_the_concurrency_and_beside_a_live_attempt() {
         world.ok(request(1));
         other_branch(&mut world, 2)
     });
-    assert_eq!(world.refused(BuildAction::Assign { build: first, runner: name("nobody") }), "not_found");
+    assert_eq!(
+        world.refused(BuildAction::Assign { build: first, runner: name("nobody") }),
+        "not_found"
+    );
     world.ok(BuildAction::Assign { build: first, runner: name("r1") });
-    assert_eq!(world.refused(BuildAction::Assign { build: first, runner: name("r1") }), "illegal_transition");
-    assert_eq!(world.refused(BuildAction::Assign { build: second, runner: name("r1") }), "concurrency_reached");
-    assert_eq!(world.refused(BuildAction::Acknowledge { build: first, attempt: 2, unisolated: None }), "stale_attempt");
-    let early = BuildAction::RecordPhase { build: first, attempt: 1, phase: phase_record(Phase::Build) };
+    assert_eq!(
+        world.refused(BuildAction::Assign { build: first, runner: name("r1") }),
+        "illegal_transition"
+    );
+    assert_eq!(
+        world.refused(BuildAction::Assign { build: second, runner: name("r1") }),
+        "concurrency_reached"
+    );
+    assert_eq!(
+        world.refused(BuildAction::Acknowledge { build: first, attempt: 2, unisolated: None }),
+        "stale_attempt"
+    );
+    let early =
+        BuildAction::RecordPhase { build: first, attempt: 1, phase: phase_record(Phase::Build) };
     assert_eq!(world.refused(early), "illegal_transition");
 }
 
@@ -103,7 +124,9 @@ pub(super) fn push_to(branch: &str, number: u8) -> BuildAction {
 }
 
 fn other_branch(world: &mut World, number: u8) -> BuildId {
-    let Subject::Build(id) = world.ok(push_to("next", number)).outcome.subject else { panic!("not a build") };
+    let Subject::Build(id) = world.ok(push_to("next", number)).outcome.subject else {
+        panic!("not a build")
+    };
     id
 }
 
@@ -150,7 +173,9 @@ fn phase_that_ended_is_not_reported_again_and_never_goes_back() {
     reach(&mut world, build, 1, Phase::Test);
     let before = BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(Phase::Build) };
     assert_eq!(world.refused(before), "illegal_transition");
-    let events = world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(Phase::Test) }).events;
+    let events = world
+        .ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(Phase::Test) })
+        .events;
     assert!(events.is_empty(), "said twice: {events:?}");
     let file = Box::new(crate::pipeline_file::PipelineFile::parse(FILE).unwrap());
     let early = BuildAction::Succeed { build, attempt: 1, artifact: artifact(1), file, log: None };
@@ -165,12 +190,20 @@ fn failed_phase_ends_the_build_in_every_phase() {
             let build = world.request(1);
             reach(&mut world, build, 1, reached);
             world.ok(end(build, 1, failed(phase)));
-            let expected =
-                if phase == Phase::Test && reached <= Phase::Test { BuildState::TestFailed } else { BuildState::BuildFailed };
+            let expected = if phase == Phase::Test && reached <= Phase::Test {
+                BuildState::TestFailed
+            } else {
+                BuildState::BuildFailed
+            };
             assert_eq!(state(&world, build), expected, "{phase} failed while {reached} ran");
             let build: Build = world.get(key(build.0));
-            let Some(AttemptEnd::Failed(failure)) = &build.attempts[0].end else { panic!("{build:?}") };
-            assert!(failure.output.len() <= 4100 && failure.output.starts_with('…'), "only its end is kept");
+            let Some(AttemptEnd::Failed(failure)) = &build.attempts[0].end else {
+                panic!("{build:?}")
+            };
+            assert!(
+                failure.output.len() <= 4100 && failure.output.starts_with('…'),
+                "only its end is kept"
+            );
         }
     }
 }
@@ -179,15 +212,22 @@ fn failed_phase_ends_the_build_in_every_phase() {
 fn running_build_is_canceled_once_its_runner_has_stopped_it() {
     let mut world = world();
     let queued = world.request(1);
-    let canceled = world.ok(BuildAction::Cancel { build: queued, why: Some("wrong branch".into()) });
+    let canceled =
+        world.ok(BuildAction::Cancel { build: queued, why: Some("wrong branch".into()) });
     assert_eq!(canceled.events[0].why.as_deref(), Some("wrong branch"));
     assert_eq!(state(&world, queued), BuildState::Canceled);
-    assert_eq!(world.refused(BuildAction::Cancel { build: queued, why: None }), "illegal_transition");
+    assert_eq!(
+        world.refused(BuildAction::Cancel { build: queued, why: None }),
+        "illegal_transition"
+    );
     for (number, reached) in (2..).zip(Phase::ALL) {
         let build = world.request(number);
         reach(&mut world, build, 1, reached);
         let asked = world.ok(BuildAction::Cancel { build, why: Some(" ".into()) });
-        assert_eq!((asked.events[0].kind, &asked.events[0].why), (EventKind::BuildCancelRequested, &None));
+        assert_eq!(
+            (asked.events[0].kind, &asked.events[0].why),
+            (EventKind::BuildCancelRequested, &None)
+        );
         assert!(!state(&world, build).is_end());
         world.ok(end(build, 1, if reached == Phase::Test { lost() } else { AttemptEnd::Canceled }));
         assert_eq!(state(&world, build), BuildState::Canceled);
@@ -200,7 +240,13 @@ fn canceled_build_that_succeeds_late_makes_no_release() {
     let build = world.request(1);
     reach(&mut world, build, 1, Phase::Upload);
     world.ok(BuildAction::Cancel { build, why: None });
-    world.ok(BuildAction::Succeed { build, attempt: 1, artifact: artifact(1), file: Box::new(file), log: None });
+    world.ok(BuildAction::Succeed {
+        build,
+        attempt: 1,
+        artifact: artifact(1),
+        file: Box::new(file),
+        log: None,
+    });
     assert_eq!(state(&world, build), BuildState::Canceled);
     assert!(world.tables.scan::<OpenRollout>(&Scan::all(), 9).unwrap().is_empty());
 }
@@ -232,29 +278,47 @@ fn runner_is_recorded_again_only_with_other_resources() {
 
 #[test]
 fn drained_runner_is_published_for_the_scheduler() {
-    let changes = world().ok(FleetAction::EditRunner { name: name("r1"), labels: None, is_drained: Some(true) }).changes;
-    assert!(changes.iter().any(|change| matches!(change, Change::Runner(runner) if runner.is_drained)), "{changes:?}");
+    let changes = world()
+        .ok(FleetAction::EditRunner { name: name("r1"), labels: None, is_drained: Some(true) })
+        .changes;
+    assert!(
+        changes.iter().any(|change| matches!(change, Change::Runner(runner) if runner.is_drained)),
+        "{changes:?}"
+    );
 }
 
 #[test]
 fn imported_artifact_is_a_release_at_once() {
     let (mut world, file) = World::with_fleet(2, FILE);
     let (pipeline, git_ref, file) = (name("shop"), "refs/heads/main".to_owned(), Box::new(file));
-    let applied = world.ok(BuildAction::ImportArtifact { pipeline, commit: commit(1), git_ref, artifact: artifact(1), file });
+    let applied = world.ok(BuildAction::ImportArtifact {
+        pipeline,
+        commit: commit(1),
+        git_ref,
+        artifact: artifact(1),
+        file,
+    });
     let Subject::Build(id) = applied.outcome.subject else { panic!("not a build") };
-    let states: Vec<_> =
-        applied.events.iter().filter(|event| event.kind.is_build_transition()).filter_map(|event| event.to.clone()).collect();
+    let states: Vec<_> = applied
+        .events
+        .iter()
+        .filter(|event| event.kind.is_build_transition())
+        .filter_map(|event| event.to.clone())
+        .collect();
     assert_eq!(states, ["queued", "uploading", "ready-to-deploy"]);
     assert!(world.get::<Build>(key(id.0)).release.is_some());
 }
 
 #[test]
 fn older_build_that_ends_later_does_not_replace_a_newer_one_automatically() {
-    let (mut world, file) = World::with_fleet(2, &format!("{FILE}auto = [\"main\", \"release/*\"]\n"));
+    let (mut world, file) =
+        World::with_fleet(2, &format!("{FILE}auto = [\"main\", \"release/*\"]\n"));
     let old = world.request(1);
     take(&mut world, old, 1);
     world.ok(end(old, 1, lost()));
-    let Subject::Build(newer) = world.ok(push_to("release/7", 2)).outcome.subject else { panic!("not a build") };
+    let Subject::Build(newer) = world.ok(push_to("release/7", 2)).outcome.subject else {
+        panic!("not a build")
+    };
     take(&mut world, newer, 1);
     // The older one is still queued while the newer one runs.
     for phase in Phase::ALL {
@@ -268,7 +332,11 @@ fn older_build_that_ends_later_does_not_replace_a_newer_one_automatically() {
     assert!(matches!(created[..], [Subject::Release(_), Subject::Rollout(_)]), "{created:?}");
     reach(&mut world, old, 2, Phase::Upload);
     let late = world.ok(succeed(old, 2, 1));
-    assert!(late.events.iter().any(|event| event.kind == EventKind::ReleaseDeploySkipped), "{:?}", late.events);
+    assert!(
+        late.events.iter().any(|event| event.kind == EventKind::ReleaseDeploySkipped),
+        "{:?}",
+        late.events
+    );
 }
 
 #[test]
@@ -281,7 +349,10 @@ fn branch_that_is_reset_to_an_earlier_commit_is_built_and_deployed() {
 
 #[test]
 fn automatic_deploy_that_cannot_be_planned_ends_with_the_reason() {
-    let text = FILE.replace("ports = { http = \"auto\" }", "ports = { http = \"auto\", a = \"auto\", b = \"auto\" }");
+    let text = FILE.replace(
+        "ports = { http = \"auto\" }",
+        "ports = { http = \"auto\", a = \"auto\", b = \"auto\" }",
+    );
     let (mut world, file) = World::with_fleet(2, &format!("{text}auto = [\"main\"]\n"));
     let mut narrow = info(0);
     narrow.ports.last = narrow.ports.first + 3;
@@ -291,7 +362,10 @@ fn automatic_deploy_that_cannot_be_planned_ends_with_the_reason() {
     assert_eq!(open.len(), 1);
     world.begin(open[0].rollout);
     let reason = world.rollout(open[0].rollout).head.end_reason;
-    assert!(matches!(&reason, Some(EndReason::Rejected(rejection)) if rejection.code() == "no_free_ports"), "{reason:?}");
+    assert!(
+        matches!(&reason, Some(EndReason::Rejected(rejection)) if rejection.code() == "no_free_ports"),
+        "{reason:?}"
+    );
     assert!(world.tables.scan::<OpenRollout>(&Scan::all(), 9).unwrap().is_empty());
     assert_eq!((world.deployment().next, world.deployment().rollout), (None, None));
     assert_eq!(world.start(&release, Purpose::Deploy).unwrap_err().code(), "no_free_ports");
@@ -303,36 +377,64 @@ fn automatic_deploy_to_nobody_leaves_nothing_behind() {
     let (mut world, file) = World::with_fleet(0, &format!("{FILE}auto = [\"main\"]\n"));
     world.release(1, &file);
     assert!(world.tables.scan::<OpenRollout>(&Scan::all(), 9).unwrap().is_empty());
-    assert!(!world.story().iter().any(|line| line.contains("rollout.created")), "{:#?}", world.story());
-    assert!(world.story().iter().any(|line| line.contains("release.deploy-skipped")), "{:#?}", world.story());
+    assert!(
+        !world.story().iter().any(|line| line.contains("rollout.created")),
+        "{:#?}",
+        world.story()
+    );
+    assert!(
+        world.story().iter().any(|line| line.contains("release.deploy-skipped")),
+        "{:#?}",
+        world.story()
+    );
 }
 
 /// The indexes as the builds in state say that they must be.
 fn check_indexes(world: &World) {
     let builds: Vec<Build> = world.tables.scan(&Scan::all(), 1000).unwrap();
     let open: Vec<&Build> = builds.iter().filter(|build| !build.state.is_end()).collect();
-    let live: Vec<&Build> = open.iter().filter(|build| build.live_attempt().is_some()).copied().collect();
-    let mut queued: Vec<_> = open.iter().filter(|build| build.live_attempt().is_none()).map(|build| build.id).collect();
+    let live: Vec<&Build> =
+        open.iter().filter(|build| build.live_attempt().is_some()).copied().collect();
+    let mut queued: Vec<_> =
+        open.iter().filter(|build| build.live_attempt().is_none()).map(|build| build.id).collect();
     queued.sort();
     let found: Vec<OpenBuild> = world.tables.scan(&Scan::all(), 1000).unwrap();
-    assert_eq!(found.iter().map(|open| open.build).collect::<Vec<_>>(), open.iter().map(|build| build.id).collect::<Vec<_>>());
+    assert_eq!(
+        found.iter().map(|open| open.build).collect::<Vec<_>>(),
+        open.iter().map(|build| build.id).collect::<Vec<_>>()
+    );
     let found: Vec<QueuedBuild> = world.tables.scan(&Scan::all(), 1000).unwrap();
     assert!(found.is_sorted_by_key(|queued| queued.queued_at), "the longest waiting first");
-    assert_eq!(found.iter().map(|queued| queued.build).collect::<BTreeSet<_>>(), queued.iter().copied().collect());
+    assert_eq!(
+        found.iter().map(|queued| queued.build).collect::<BTreeSet<_>>(),
+        queued.iter().copied().collect()
+    );
     let found: Vec<QueuedByRef> = world.tables.scan(&Scan::all(), 1000).unwrap();
-    assert_eq!(found.iter().map(|queued| queued.build).collect::<BTreeSet<_>>(), queued.iter().copied().collect());
+    assert_eq!(
+        found.iter().map(|queued| queued.build).collect::<BTreeSet<_>>(),
+        queued.iter().copied().collect()
+    );
     let found: Vec<LiveAttempt> = world.tables.scan(&Scan::all(), 1000).unwrap();
-    assert_eq!(found.iter().map(|live| live.build).collect::<Vec<_>>(), live.iter().map(|build| build.id).collect::<Vec<_>>());
+    assert_eq!(
+        found.iter().map(|live| live.build).collect::<Vec<_>>(),
+        live.iter().map(|build| build.id).collect::<Vec<_>>()
+    );
     for state in BuildState::ALL {
         let count = open.iter().filter(|build| build.state == state).count() as u64;
-        assert_eq!(world.tables.get(&key(state.name())).unwrap(), (count > 0).then_some(BuildCount { state, count }));
+        assert_eq!(
+            world.tables.get(&key(state.name())).unwrap(),
+            (count > 0).then_some(BuildCount { state, count })
+        );
     }
     let load: Option<PipelineLoad> = world.tables.get(&key("shop")).unwrap();
     let counts = load.map_or((0, 0), |load| (load.open as usize, load.running as usize));
     assert_eq!(counts, (open.len(), live.len()));
     let load: Option<RunnerLoad> = world.tables.get(&key("r1")).unwrap();
     let cpu: u32 = live.iter().map(|build| build.resources.cpu_millis).sum();
-    assert_eq!(load.map_or((0, 0), |load| (load.attempts as usize, load.resources.cpu_millis)), (live.len(), cpu));
+    assert_eq!(
+        load.map_or((0, 0), |load| (load.attempts as usize, load.resources.cpu_millis)),
+        (live.len(), cpu)
+    );
 }
 
 #[test]
@@ -423,11 +525,16 @@ fn pipeline_with_too_many_open_builds_gets_no_more_until_one_ends() {
         again: true,
         resources: Resources::default(),
     };
-    let builds: Vec<_> = (0..OPEN_BUILDS_MAX).map(|_| world.ok(manual.clone()).outcome.subject).collect();
-    assert!(matches!(world.try_apply(manual.clone()), Err(Rejection::TooManyOpenBuilds { max: OPEN_BUILDS_MAX, .. })));
+    let builds: Vec<_> =
+        (0..OPEN_BUILDS_MAX).map(|_| world.ok(manual.clone()).outcome.subject).collect();
+    assert!(matches!(
+        world.try_apply(manual.clone()),
+        Err(Rejection::TooManyOpenBuilds { max: OPEN_BUILDS_MAX, .. })
+    ));
     // A push that is refused is not considered: the pipeline looks at it again.
     assert!(world.try_apply(push_to("main", 2)).is_err());
-    let seen: Option<ConsideredRef> = world.tables.get(&considered_key(&name("shop"), "refs/heads/main")).unwrap();
+    let seen: Option<ConsideredRef> =
+        world.tables.get(&considered_key(&name("shop"), "refs/heads/main")).unwrap();
     assert_eq!(seen, None);
     let Subject::Build(first) = builds[0] else { panic!("{:?}", builds[0]) };
     world.ok(BuildAction::Cancel { build: first, why: None });

@@ -23,7 +23,10 @@ fn retried_command_gets_the_first_answer_for_a_day() {
     command.idempotency_key = Some("k".into());
     let first = world.propose(command.clone()).unwrap();
     let again = world.propose(command.clone()).unwrap();
-    assert_eq!((again.outcome.replayed, again.outcome.subject, again.events.len()), (true, first.outcome.subject, 0));
+    assert_eq!(
+        (again.outcome.replayed, again.outcome.subject, again.events.len()),
+        (true, first.outcome.subject, 0)
+    );
     let mut another = Command { idempotency_key: Some("k".into()), ..world.command(request(2)) };
     another.fingerprint = Some(Digest::of(b"another request"));
     assert_eq!(world.propose(another).unwrap_err().code(), "idempotency_key_reused");
@@ -67,18 +70,31 @@ fn changed_records_are_published_as_they_are_now() {
     world.request(7);
     world.ok(ClusterAction::BeginGeneration { generation: 2 });
     let published = || world.applied.iter().flat_map(|applied| &applied.changes);
-    assert!(published().any(|change| matches!(change, Change::Pipeline(pipeline) if pipeline.name.as_str() == "shop")));
-    assert!(published().any(|change| matches!(change, Change::Presence(presence) if presence.connected.len() == 1)));
-    assert!(published().any(|change| matches!(change, Change::LostTargets(lost) if lost.targets.contains(1))));
+    assert!(published().any(
+        |change| matches!(change, Change::Pipeline(pipeline) if pipeline.name.as_str() == "shop")
+    ));
+    assert!(published().any(
+        |change| matches!(change, Change::Presence(presence) if presence.connected.len() == 1)
+    ));
+    assert!(
+        published()
+            .any(|change| matches!(change, Change::LostTargets(lost) if lost.targets.contains(1)))
+    );
     assert!(published().any(|change| matches!(change, Change::ConsideredRef(considered) if considered.commit == commit(7))));
-    assert!(published().any(|change| matches!(change, Change::Cluster(cluster) if cluster.generation == 2)));
+    assert!(
+        published()
+            .any(|change| matches!(change, Change::Cluster(cluster) if cluster.generation == 2))
+    );
 }
 
 #[test]
 fn command_of_another_epoch_is_refused_and_epochs_only_grow() {
     let (mut world, _) = World::with_fleet(1, FILE);
     world.ok(ClusterAction::BeginEpoch { epoch: Epoch(5), server: 2 });
-    assert_eq!(world.refused(ClusterAction::BeginEpoch { epoch: Epoch(5), server: 3 }), "stale_epoch");
+    assert_eq!(
+        world.refused(ClusterAction::BeginEpoch { epoch: Epoch(5), server: 3 }),
+        "stale_epoch"
+    );
     for epoch in [4, 6] {
         let mut command = world.command(request(1));
         command.epoch = Some(Epoch(epoch));
@@ -93,7 +109,8 @@ fn command_of_another_epoch_is_refused_and_epochs_only_grow() {
 fn failing_actor_is_recorded_until_it_recovers() {
     let (mut world, _) = World::with_fleet(1, FILE);
     let subject = Subject::Pipeline(name("shop"));
-    let record = |why: Option<String>| ClusterAction::RecordActorFailure { subject: subject.clone(), why };
+    let record =
+        |why: Option<String>| ClusterAction::RecordActorFailure { subject: subject.clone(), why };
     world.ok(record(Some("it fails".into())));
     let first: ActorFailure = world.get(actor_failure_key(&subject));
     world.now = Timestamp(world.now.0 + 1000);
@@ -116,7 +133,10 @@ fn events_are_one_chain_in_time_that_never_runs_backwards() {
     world.now = Timestamp(5);
     world.request(2);
     let events: Vec<&Event> = world.applied.iter().flat_map(|applied| &applied.events).collect();
-    assert!(events.is_sorted_by(|earlier, later| earlier.seq < later.seq), "a cursor names one event");
+    assert!(
+        events.is_sorted_by(|earlier, later| earlier.seq < later.seq),
+        "a cursor names one event"
+    );
     let mut head = Digest([0; 32]);
     let mut at = Timestamp(0);
     for event in &events {
@@ -133,7 +153,11 @@ fn if_match_refuses_what_changed_so_a_promotion_counts_once() {
     let release = world.release(1, &file);
     let id = world.start(&release, crate::rollout::Purpose::Deploy).unwrap();
     world.change_wave(id);
-    let mut command = world.command(RolloutAction::Promote { rollout: id, force: true, why: Some("I looked".into()) });
+    let mut command = world.command(RolloutAction::Promote {
+        rollout: id,
+        force: true,
+        why: Some("I looked".into()),
+    });
     command.if_revision = Some(1);
     assert_eq!(world.propose(command.clone()).unwrap_err().code(), "revision_changed");
     command.if_revision = Some(world.rollout(id).revision);
@@ -150,7 +174,11 @@ fn if_match_is_never_ignored() {
         world.propose(command).map_err(|rejection| rejection.code())
     };
     let action = RepositoryAction::Create { name: name("site"), default_branch: "main".into() };
-    assert_eq!(guarded(&mut world, action.into(), 1).unwrap_err(), "invalid", "what does not exist has no revision");
+    assert_eq!(
+        guarded(&mut world, action.into(), 1).unwrap_err(),
+        "invalid",
+        "what does not exist has no revision"
+    );
     assert!(world.tables.get::<crate::repository::Repository>(&key("site")).unwrap().is_none());
 
     let build = world.request(1);
@@ -173,7 +201,11 @@ fn push(updates: &[(&str, Option<u8>, Option<u8>)]) -> RepositoryAction {
         is_forced: false,
     };
     let bundle = Some((Digest::of(b"bundle"), ByteSize(10)));
-    RepositoryAction::Push { repository: name("code"), updates: updates.iter().map(update).collect(), bundle }
+    RepositoryAction::Push {
+        repository: name("code"),
+        updates: updates.iter().map(update).collect(),
+        bundle,
+    }
 }
 
 #[test]
@@ -181,12 +213,34 @@ fn refs_move_by_compare_and_swap_all_or_none() {
     let mut world = World::new();
     assert_eq!(world.refused(push(&[("refs/heads/main", None, Some(1))])), "not_found");
     create_repository(&mut world);
-    assert_eq!(world.refused(RepositoryAction::Create { name: name("code"), default_branch: "main".into() }), "exists");
+    assert_eq!(
+        world.refused(RepositoryAction::Create {
+            name: name("code"),
+            default_branch: "main".into()
+        }),
+        "exists"
+    );
     world.ok(push(&[("refs/heads/main", None, Some(1))]));
     assert_eq!(world.refused(push(&[("refs/heads/main", None, Some(2))])), "ref_moved");
-    assert_eq!(world.refused(push(&[("refs/heads/b", None, Some(2)), ("refs/heads/main", Some(9), Some(2))])), "ref_moved");
-    assert!(world.tables.get::<Ref>(&key("code").then("refs/heads/b")).unwrap().is_none(), "none of them moved");
-    for bad in ["heads/main", "refs/heads", "refs/heads/a..b", "refs/heads/.a", "refs/heads/a b", "refs/heads/a.lock"] {
+    assert_eq!(
+        world.refused(push(&[
+            ("refs/heads/b", None, Some(2)),
+            ("refs/heads/main", Some(9), Some(2))
+        ])),
+        "ref_moved"
+    );
+    assert!(
+        world.tables.get::<Ref>(&key("code").then("refs/heads/b")).unwrap().is_none(),
+        "none of them moved"
+    );
+    for bad in [
+        "heads/main",
+        "refs/heads",
+        "refs/heads/a..b",
+        "refs/heads/.a",
+        "refs/heads/a b",
+        "refs/heads/a.lock",
+    ] {
         assert_eq!(world.refused(push(&[(bad, None, Some(1))])), "invalid", "{bad}");
     }
     assert_eq!(world.refused(push(&[])), "invalid");
@@ -211,9 +265,14 @@ fn repository_counts_its_refs_and_a_push_reads_the_same_number_of_records_whatev
         let names: Vec<_> = (0..there).map(|number| format!("refs/heads/b{number}")).collect();
         let all: Vec<_> = names.iter().map(|name| (name.as_str(), None, Some(1))).collect();
         world.ok(push(&all));
-        world.ok(push(&[("refs/heads/b0", Some(1), None), ("refs/heads/b1", Some(1), Some(2)), ("refs/heads/c", None, Some(1))]));
+        world.ok(push(&[
+            ("refs/heads/b0", Some(1), None),
+            ("refs/heads/b1", Some(1), Some(2)),
+            ("refs/heads/c", None, Some(1)),
+        ]));
         let reads = world.reads;
-        let refs: Vec<Ref> = world.tables.scan(&Scan::prefix(key("code")), SCAN_RECORDS_MAX).unwrap();
+        let refs: Vec<Ref> =
+            world.tables.scan(&Scan::prefix(key("code")), SCAN_RECORDS_MAX).unwrap();
         let repository: Repository = world.get(key("code"));
         assert_eq!((repository.ref_count as usize, repository.revision), (refs.len(), world.index));
         reads
@@ -257,28 +316,47 @@ fn push_moves_at_most_a_thousand_refs() {
 fn merged_bundle_takes_the_place_of_those_whose_objects_it_has() {
     let mut world = World::new();
     create_repository(&mut world);
-    (1..7).for_each(|number| drop(world.ok(push(&[(&format!("refs/heads/{number}"), None, Some(number))]))));
+    (1..7).for_each(|number| {
+        drop(world.ok(push(&[(&format!("refs/heads/{number}"), None, Some(number))])))
+    });
     let bundles = |world: &World| -> Vec<Bundle> { world.tables.scan(&Scan::all(), 9).unwrap() };
     let before = bundles(&world);
     let merge = |range: std::ops::Range<usize>| {
         let bundle = (Digest::of(format!("{range:?}").as_bytes()), ByteSize(30));
-        RepositoryAction::MergeBundles { repository: name("code"), replaced: BundleRange::of(&before[range]).unwrap(), bundle }
+        RepositoryAction::MergeBundles {
+            repository: name("code"),
+            replaced: BundleRange::of(&before[range]).unwrap(),
+            bundle,
+        }
     };
     assert_eq!(world.refused(merge(0..1)), "invalid", "one bundle is merged already");
     world.ok(merge(2..4));
-    // Second servers that were slower: what these merged lacks objects of the bundle that is there now.
+    // Second servers that were slower: what these merged lacks objects of the bundle that is there
+    // now.
     for late in [2..4, 0..3, 0..4, 3..5, 3..6, 0..6] {
         assert_eq!(world.refused(merge(late.clone())), "invalid", "{late:?}");
     }
     world.ok(merge(0..2));
     world.ok(merge(4..6));
-    let left: Vec<_> = bundles(&world).iter().map(|bundle| (bundle.number, bundle.digest)).collect();
-    assert_eq!(left, [(1, "0..2"), (3, "2..4"), (5, "4..6")].map(|(number, merged)| (number, Digest::of(merged.as_bytes()))));
+    let left: Vec<_> =
+        bundles(&world).iter().map(|bundle| (bundle.number, bundle.digest)).collect();
+    assert_eq!(
+        left,
+        [(1, "0..2"), (3, "2..4"), (5, "4..6")]
+            .map(|(number, merged)| (number, Digest::of(merged.as_bytes())))
+    );
 }
 
 fn create(concurrency: u32, source: Source, file: &str, releases: u32) -> PipelineAction {
     let retention = Retention { releases, ..Default::default() };
-    PipelineAction::Create { name: name("p"), source, file: file.into(), concurrency, supersede: true, retention }
+    PipelineAction::Create {
+        name: name("p"),
+        source,
+        file: file.into(),
+        concurrency,
+        supersede: true,
+        retention,
+    }
 }
 
 #[test]
@@ -289,8 +367,14 @@ fn pipeline_with_an_unusable_setting_is_refused() {
     assert_eq!(world.refused(create(65, remote(), "swell.toml", 10)), "invalid");
     assert_eq!(world.refused(create(1, remote(), "../swell.toml", 10)), "invalid");
     assert_eq!(world.refused(create(1, remote(), "swell.toml", 2)), "invalid");
-    assert_eq!(world.refused(create(1, Source::Remote("--upload-pack=x".into()), "swell.toml", 10)), "invalid");
-    assert_eq!(world.refused(create(1, Source::Hosted(name("none")), "swell.toml", 10)), "not_found");
+    assert_eq!(
+        world.refused(create(1, Source::Remote("--upload-pack=x".into()), "swell.toml", 10)),
+        "invalid"
+    );
+    assert_eq!(
+        world.refused(create(1, Source::Hosted(name("none")), "swell.toml", 10)),
+        "not_found"
+    );
     world.ok(create(1, remote(), "swell.toml", 10));
     assert_eq!(world.refused(create(1, remote(), "swell.toml", 10)), "exists");
     world.ok(PipelineAction::Remove { name: name("p") });
@@ -306,7 +390,11 @@ fn pipeline_that_is_deployed_stays_and_a_new_one_of_its_name_continues_its_numbe
     let first = world.release(2, &file);
     world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holiday".into() });
     let waits = world.start(&first, crate::rollout::Purpose::Deploy).unwrap();
-    assert_eq!(world.refused(PipelineAction::Remove { name: name("shop") }), "needed", "a rollout of it waits");
+    assert_eq!(
+        world.refused(PipelineAction::Remove { name: name("shop") }),
+        "needed",
+        "a rollout of it waits"
+    );
     world.ok(RolloutAction::Abort { rollout: waits, why: Some("never mind".into()) });
     world.ok(PipelineAction::Remove { name: name("shop") });
     world.clean_up();

@@ -1,4 +1,5 @@
-//! Decisions of people about deploys: the release when they name none, promotions, and settings without a build.
+//! Decisions of people about deploys: the release when they name none, promotions, and settings
+//! without a build.
 
 use crate::{
     apply::testing::*,
@@ -31,7 +32,9 @@ fn request_for(world: &mut World, branch: &str, number: u8, why: Cause) -> Build
 fn default_release_is_of_another_branch_only_once_that_is_merged() {
     let (mut world, file) = World::with_fleet(1, FILE);
     let default = |world: &World| world.get::<Pipeline>(key("shop")).default_release;
-    for (branch, number, expected) in [("feature/early", 1, None), ("main", 2, Some(2)), ("feature/danger", 3, Some(2))] {
+    for (branch, number, expected) in
+        [("feature/early", 1, None), ("main", 2, Some(2)), ("feature/danger", 3, Some(2))]
+    {
         let build = push(&mut world, branch, number);
         world.built(build, number, &file);
         assert_eq!(default(&world), expected, "{branch}");
@@ -45,7 +48,11 @@ fn default_release_is_of_another_branch_only_once_that_is_merged() {
     world.built(withdrawn, 4, &file);
     assert_eq!(default(&world), Some(2), "its commit was taken back before it was built");
     world.retain(Retention { releases: 1, ..Retention::default() });
-    assert_eq!(world.get::<ReleaseUse>(key("shop").then(2_u64)).needed, 1, "newer releases do not push its artifact out");
+    assert_eq!(
+        world.get::<ReleaseUse>(key("shop").then(2_u64)).needed,
+        1,
+        "newer releases do not push its artifact out"
+    );
 }
 
 #[test]
@@ -53,7 +60,13 @@ fn default_release_is_not_replaced_by_an_earlier_build_that_ends_later() {
     let (mut world, file) = World::with_fleet(1, FILE);
     let earlier = push(&mut world, "main", 1);
     let (pipeline, git_ref, imported) = (name("shop"), "HEAD".to_owned(), Box::new(file.clone()));
-    world.ok(BuildAction::ImportArtifact { pipeline, commit: commit(2), git_ref, artifact: artifact(2), file: imported });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline,
+        commit: commit(2),
+        git_ref,
+        artifact: artifact(2),
+        file: imported,
+    });
     assert_eq!(world.built(earlier, 1, &file).number, 2);
     assert_eq!(world.get::<Pipeline>(key("shop")).default_release, Some(1));
 }
@@ -71,7 +84,11 @@ fn queued_build_passes_to_the_branch_that_waits_for_it_when_its_own_moves_on() {
 
     skip(&mut world, "main", 2);
     push(&mut world, "topic", 3);
-    assert_eq!(world.get::<Build>(key(next.0)).state, BuildState::Superseded, "a branch that skipped it does not wait");
+    assert_eq!(
+        world.get::<Build>(key(next.0)).state,
+        BuildState::Superseded,
+        "a branch that skipped it does not wait"
+    );
 }
 
 #[test]
@@ -82,14 +99,22 @@ fn commit_that_was_taken_back_before_its_build_ended_is_not_deployed() {
     push(&mut world, "main", 1);
     world.built(withdrawn, 2, &file);
     assert_eq!(world.rollouts().len(), 1);
-    assert!(world.story().iter().any(|line| line.contains("release.deploy-skipped")), "{:#?}", world.story());
+    assert!(
+        world.story().iter().any(|line| line.contains("release.deploy-skipped")),
+        "{:#?}",
+        world.story()
+    );
     push(&mut world, "main", 2);
     assert_eq!(world.rollouts().len(), 2, "the branch has come back to it");
 }
 
 fn skip(world: &mut World, branch: &str, number: u8) {
     let pipelines = [(name("shop"), SkipReason::NoMatchingPath)].into();
-    world.ok(PipelineAction::SkipPush { git_ref: format!("refs/heads/{branch}"), commit: Some(commit(number)), pipelines });
+    world.ok(PipelineAction::SkipPush {
+        git_ref: format!("refs/heads/{branch}"),
+        commit: Some(commit(number)),
+        pipelines,
+    });
 }
 
 #[test]
@@ -127,7 +152,11 @@ fn commit_is_not_deployed_for_a_branch_that_has_lost_its_pipeline_file() {
         let build = push(&mut world, first_branch, 1);
         push(&mut world, "main", 1);
         let pipelines = [(name("shop"), SkipReason::NoPipelineFile)].into();
-        world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
+        world.ok(PipelineAction::SkipPush {
+            git_ref: "refs/heads/main".into(),
+            commit: Some(commit(2)),
+            pipelines,
+        });
         world.built(build, 1, &file);
         assert_eq!(world.rollouts().len(), 0, "{:#?}", world.story());
     }
@@ -165,13 +194,18 @@ fn older_commit_does_not_replace_a_skipped_one_that_was_built_by_hand() {
 #[test]
 fn build_of_a_deleted_branch_is_deployed_only_if_it_was_merged() {
     for is_merged in [false, true] {
-        let (mut world, file) = World::with_fleet(1, &format!("{FILE}auto = [\"main\", \"topic\"]\n"));
+        let (mut world, file) =
+            World::with_fleet(1, &format!("{FILE}auto = [\"main\", \"topic\"]\n"));
         let build = push(&mut world, "topic", 1);
         if is_merged {
             push(&mut world, "main", 1);
         }
         let pipelines = [(name("shop"), SkipReason::RefDeleted)].into();
-        world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/topic".into(), commit: None, pipelines });
+        world.ok(PipelineAction::SkipPush {
+            git_ref: "refs/heads/topic".into(),
+            commit: None,
+            pipelines,
+        });
         world.built(build, 1, &file);
         assert_eq!(world.rollouts().len(), usize::from(is_merged));
         let is_skipped = world.story().iter().any(|line| line.contains("release.deploy-skipped"));
@@ -185,7 +219,11 @@ fn promotion_skips_a_bake_and_needs_force_with_a_reason_for_unhealthy_targets() 
     world.deployed(1, &file);
     let release = world.release(2, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
-    let promote = |force, why: Option<&str>| RolloutAction::Promote { rollout: id, force, why: why.map(Into::into) };
+    let promote = |force, why: Option<&str>| RolloutAction::Promote {
+        rollout: id,
+        force,
+        why: why.map(Into::into),
+    };
     world.change_wave(id);
     let canary = world.wave_targets(id).min().unwrap();
     assert_eq!(world.refused(promote(false, Some("hurry"))), "needs_force");
@@ -204,13 +242,27 @@ fn promotion_skips_a_bake_and_needs_force_with_a_reason_for_unhealthy_targets() 
 #[test]
 fn reason_for_a_rollout_stands_in_the_event_of_its_requester() {
     let (mut world, file) = World::with_fleet(1, FILE);
-    let (environment, release, why) = (name("production"), world.release(1, &file), Some("ticket 7".to_owned()));
-    let applied =
-        world.ok(RolloutAction::Create { environment, release, purpose: Purpose::Deploy, why, if_plan: None, force: false });
-    assert_eq!((applied.events[0].kind, applied.events[0].why.as_deref()), (EventKind::RolloutCreated, Some("ticket 7")));
+    let (environment, release, why) =
+        (name("production"), world.release(1, &file), Some("ticket 7".to_owned()));
+    let applied = world.ok(RolloutAction::Create {
+        environment,
+        release,
+        purpose: Purpose::Deploy,
+        why,
+        if_plan: None,
+        force: false,
+    });
+    assert_eq!(
+        (applied.events[0].kind, applied.events[0].why.as_deref()),
+        (EventKind::RolloutCreated, Some("ticket 7"))
+    );
 }
 
-fn with_variable(file: &PipelineFile, variable: &str, value: Option<&str>) -> Result<PipelineFile, &'static str> {
+fn with_variable(
+    file: &PipelineFile,
+    variable: &str,
+    value: Option<&str>,
+) -> Result<PipelineFile, &'static str> {
     let variables = [(variable.to_owned(), value.map(str::to_owned))].into();
     file.clone().with_variables(&name("production"), variables).map_err(|found| found.code)
 }
@@ -227,14 +279,20 @@ fn reconfiguration_rolls_out_the_same_artifact_and_never_brings_older_code_back(
     let other_phases = PipelineFile::parse("[build]\nrun = \"make other\"\n").unwrap();
     assert_eq!(world.refused(reconfigure(&first, &other_phases)), "needs_build");
     let verbose = with_variable(&file, "LOG", Some("debug")).unwrap();
-    let command = Command { principal: Principal::new(Role::Developer, "grace"), ..world.command(reconfigure(&first, &verbose)) };
+    let command = Command {
+        principal: Principal::new(Role::Developer, "grace"),
+        ..world.command(reconfigure(&first, &verbose))
+    };
     let at = command.at;
-    let Subject::Rollout(id) = world.propose(command).unwrap().outcome.subject else { unreachable!() };
+    let Subject::Rollout(id) = world.propose(command).unwrap().outcome.subject else {
+        unreachable!()
+    };
     assert_eq!(world.refused(reconfigure(&first, &verbose)), "held");
     world.begin(id);
     world.complete(id);
     assert_eq!(world.refused(reconfigure(&first, &verbose)), "not_stable");
-    let [before, after] = [&first, &world.assigned(0).unwrap()].map(|id| world.get::<Release>(release_key(id)));
+    let [before, after] =
+        [&first, &world.assigned(0).unwrap()].map(|id| world.get::<Release>(release_key(id)));
     assert_eq!((after.id.number, after.artifact, after.file), (2, before.artifact, verbose));
     assert_eq!((after.by.name.as_str(), after.created_at), ("grace", at));
     assert_eq!(before.file, file);
@@ -246,10 +304,20 @@ fn reconfiguration_rolls_out_the_same_artifact_and_never_brings_older_code_back(
 fn variables_are_checked_like_those_of_a_file() {
     let file = PipelineFile::parse(FILE).unwrap();
     let set = with_variable(&file, "LOG", Some("debug")).unwrap();
-    assert!(with_variable(&set, "LOG", None).unwrap().environment.values().all(|settings| settings.env.is_empty()));
+    assert!(
+        with_variable(&set, "LOG", None)
+            .unwrap()
+            .environment
+            .values()
+            .all(|settings| settings.env.is_empty())
+    );
     assert_eq!(with_variable(&file, "LOG", None), Err("undefined"));
     assert_eq!(with_variable(&file, "A B", Some("")), Err("bad_name"));
     assert_eq!(with_variable(&file, "A", Some("\0")), Err("bad_value"));
-    assert_eq!(with_variable(&file, "A", Some("${port.none}")).map(drop), Ok(()), "a value is taken as it is");
+    assert_eq!(
+        with_variable(&file, "A", Some("${port.none}")).map(drop),
+        Ok(()),
+        "a value is taken as it is"
+    );
     assert_eq!(with_variable(&file, "A", Some(&"x".repeat(1 << 20))), Err("too_large"));
 }

@@ -1,4 +1,5 @@
-//! What the events of a rollout tell people and programs: the waves, the reason of each step, and how far it has come.
+//! What the events of a rollout tell people and programs: the waves, the reason of each step, and
+//! how far it has come.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,12 @@ use crate::{
 
 /// The events of `kind`, in order.
 fn events(world: &World, kind: EventKind) -> Vec<&Event> {
-    world.applied.iter().flat_map(|applied| &applied.events).filter(|event| event.kind == kind).collect()
+    world
+        .applied
+        .iter()
+        .flat_map(|applied| &applied.events)
+        .filter(|event| event.kind == kind)
+        .collect()
 }
 
 /// The data of the newest event of `kind` that is not about where it happened, and why it happened.
@@ -43,7 +49,11 @@ fn fail(world: &mut World, id: RolloutId, evidence: Evidence) {
 }
 
 fn failures(cause: Option<FailureCause>) -> Evidence {
-    Evidence::TooManyFailures { failed: TargetSample { names: Vec::new(), count: 3 }, max_failures: 2, cause }
+    Evidence::TooManyFailures {
+        failed: TargetSample { names: Vec::new(), count: 3 },
+        max_failures: 2,
+        cause,
+    }
 }
 
 #[test]
@@ -52,7 +62,12 @@ fn events_count_the_waves_from_one() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.complete(id);
-    let waves = |kind| events(&world, kind).iter().map(|event| event.data[&DataKey::Wave].clone()).collect::<Vec<_>>();
+    let waves = |kind| {
+        events(&world, kind)
+            .iter()
+            .map(|event| event.data[&DataKey::Wave].clone())
+            .collect::<Vec<_>>()
+    };
     assert_eq!(waves(EventKind::RolloutTargetsAssigned), ["1", "2", "3"]);
     assert_eq!(waves(EventKind::RolloutGateJudged), ["1", "1", "2", "2", "3"]);
     assert_eq!(waves(EventKind::RolloutWaveStarted), ["2", "3"]);
@@ -62,7 +77,11 @@ fn events_count_the_waves_from_one() {
 fn failing_verdict_is_in_the_events_of_the_gate_and_of_the_rollback() {
     let (mut world, id) = begun();
     fail(&mut world, id, failures(Some(FailureCause::Reported("exit 1".into()))));
-    let evidence = [(DataKey::Reason, "too-many-failures"), (DataKey::Failed, "3"), (DataKey::MaxFailures, "2")];
+    let evidence = [
+        (DataKey::Reason, "too-many-failures"),
+        (DataKey::Failed, "3"),
+        (DataKey::MaxFailures, "2"),
+    ];
     let gate = [(DataKey::Wave, "1"), (DataKey::Gate, "convergence")];
     let mut expected: BTreeMap<_, _> = evidence.into_iter().chain(gate).collect();
     assert_eq!(said(&world, EventKind::RolloutRollbackStarted), (expected.clone(), Some("exit 1")));
@@ -86,7 +105,10 @@ fn failed_rollback_says_which_deadline_was_missed() {
 fn pause_and_abort_are_recorded_with_the_persons_words() {
     let (mut world, id) = begun();
     world.ok(RolloutAction::Pause { rollout: id, why: Some("lunch".into()) });
-    assert_eq!(said(&world, EventKind::RolloutPaused), (BTreeMap::from([(DataKey::Reason, "requested")]), Some("lunch")));
+    assert_eq!(
+        said(&world, EventKind::RolloutPaused),
+        (BTreeMap::from([(DataKey::Reason, "requested")]), Some("lunch"))
+    );
     world.ok(RolloutAction::Abort { rollout: id, why: Some("it burns".into()) });
     let (data, why) = said(&world, EventKind::RolloutRollbackStarted);
     assert_eq!((data[&DataKey::Reason], why), ("aborted", Some("it burns")));
@@ -100,7 +122,8 @@ fn only_a_rollout_that_something_holds_up_is_called_blocked() {
     assert_eq!(events(&world, EventKind::RolloutBlocked).len(), 0, "it waited for its plan alone");
     world.start(&release, Purpose::Deploy).unwrap();
     let holder = id.to_string();
-    let at_work = BTreeMap::from([(DataKey::Reason, "rollout"), (DataKey::Rollout, holder.as_str())]);
+    let at_work =
+        BTreeMap::from([(DataKey::Reason, "rollout"), (DataKey::Rollout, holder.as_str())]);
     assert_eq!(said(&world, EventKind::RolloutBlocked), (at_work, None));
     world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holiday".into() });
     world.start(&release, Purpose::Deploy).unwrap();
@@ -118,8 +141,17 @@ fn refused_rollouts_are_recorded_with_the_typed_rejection() {
 
     let (mut world, file) = World::with_fleet(2, FILE);
     let (environment, release) = (name("production"), world.release(1, &file));
-    let create = RolloutAction::Create { environment, release, purpose: Purpose::Deploy, why: None, if_plan: None, force: false };
-    let Subject::Rollout(rollout) = world.ok(create).outcome.subject else { panic!("not a rollout") };
+    let create = RolloutAction::Create {
+        environment,
+        release,
+        purpose: Purpose::Deploy,
+        why: None,
+        if_plan: None,
+        force: false,
+    };
+    let Subject::Rollout(rollout) = world.ok(create).outcome.subject else {
+        panic!("not a rollout")
+    };
     world.ok(RolloutAction::Reject { rollout, rejection: Box::new(nobody()) });
     let canceled = events(&world, EventKind::RolloutCanceled)[0];
     assert_eq!((canceled.rejection.as_deref(), &canceled.why), (Some(&nobody()), &None));
@@ -131,7 +163,8 @@ fn progress_of_a_rollback_counts_the_restored_targets() {
     let canary = world.wave_targets(id).min().unwrap();
     let release = world.rollout(id).head.release;
     world.report(canary, Some(&release), Progress::Healthy, true);
-    let forward = BTreeMap::from([(DataKey::Changed, "1"), (DataKey::Healthy, "1"), (DataKey::Failed, "0")]);
+    let forward =
+        BTreeMap::from([(DataKey::Changed, "1"), (DataKey::Healthy, "1"), (DataKey::Failed, "0")]);
     assert_eq!(said(&world, EventKind::RolloutProgressed), (forward, None));
     assert_eq!(world.rollout(id).gate, Gate::Convergence);
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
@@ -144,7 +177,8 @@ fn progress_of_a_rollback_counts_the_restored_targets() {
 #[test]
 fn aborted_rollback_records_a_cleared_quarantine_only_where_it_had_left_the_stable_release() {
     let (mut world, file) = World::with_fleet(2, FILE);
-    let (older, stable, newer) = (world.deployed(1, &file), world.deployed(2, &file), world.release(3, &file));
+    let (older, stable, newer) =
+        (world.deployed(1, &file), world.deployed(2, &file), world.release(3, &file));
     world.start(&newer, Purpose::Deploy).unwrap();
     let cleared = [older, stable].map(|goal| {
         let mut world = world.clone();

@@ -1,4 +1,5 @@
-//! Targets that join, leave and are cordoned, also while a rollout is at work; their ports; and what they are told.
+//! Targets that join, leave and are cordoned, also while a rollout is at work; their ports; and
+//! what they are told.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,10 @@ use crate::{
     event::Subject,
     fleet::{
         Environment, PolicyLimits, PortLeases, PortRange, Target, TargetInfo,
-        observation::{InstanceObserved, InstanceState, Observation, Progress, Report, TargetFailure, observation_key},
+        observation::{
+            InstanceObserved, InstanceState, Observation, Progress, Report, TargetFailure,
+            observation_key,
+        },
         port_leases::{refuse, without_ports},
         servers_of,
     },
@@ -49,15 +53,21 @@ pub(super) fn selected(count: u32) -> (World, PipelineFile) {
 fn target_that_joins_gets_the_stable_release_and_the_new_one_at_the_end() {
     let (mut world, file) = World::with_fleet(3, FILE);
     let first = world.deployed(1, &file);
-    let wider = PipelineFile::parse(&FILE.replace("{ http = \"auto\" }", "{ http = \"auto\", admin = \"auto\" }")).unwrap();
+    let wider = PipelineFile::parse(
+        &FILE.replace("{ http = \"auto\" }", "{ http = \"auto\", admin = \"auto\" }"),
+    )
+    .unwrap();
     let second = world.release(2, &wider);
     let id = world.start(&second, Purpose::Deploy).unwrap();
     world.change_wave(id);
     world.ok(FleetAction::Join { info: info(3) });
     assert_eq!(world.assigned(3).as_ref(), Some(&first));
     world.report(3, Some(&first), Progress::Healthy, true);
-    let stranger =
-        RolloutAction::AssignTargets { rollout: id, targets: RoaringBitmap::from_iter([3]), left_out: RoaringBitmap::new() };
+    let stranger = RolloutAction::AssignTargets {
+        rollout: id,
+        targets: RoaringBitmap::from_iter([3]),
+        left_out: RoaringBitmap::new(),
+    };
     assert_eq!(world.refused(stranger), "illegal_transition");
     for target in world.wave_targets(id) {
         world.report(target, Some(&second), Progress::Healthy, true);
@@ -67,8 +77,13 @@ fn target_that_joins_gets_the_stable_release_and_the_new_one_at_the_end() {
     world.complete(id);
     assert_eq!(world.assigned(3), Some(second));
     let desired = desired(&world.tables, &world.get(key(3u32)), 1).unwrap();
-    let service = desired.deployments.into_values().next().unwrap().services.into_values().next().unwrap();
-    assert!(service.ports.len() == 2 && service.ports.values().all(|ports| ports.len() == 2), "{:?}", service.ports);
+    let service =
+        desired.deployments.into_values().next().unwrap().services.into_values().next().unwrap();
+    assert!(
+        service.ports.len() == 2 && service.ports.values().all(|ports| ports.len() == 2),
+        "{:?}",
+        service.ports
+    );
 }
 
 #[test]
@@ -97,7 +112,10 @@ fn cordoned_target_keeps_its_release_until_it_is_uncordoned() {
     assert_ne!(second, third);
     world.ok(FleetAction::Uncordon { name: name("web-1") });
     assert_eq!((world.assigned(1), world.deployment().retained.len()), (Some(third), 0));
-    assert_eq!(world.refused(FleetAction::Cordon { name: name("web-9"), why: "disk".into() }), "not_found");
+    assert_eq!(
+        world.refused(FleetAction::Cordon { name: name("web-9"), why: "disk".into() }),
+        "not_found"
+    );
 }
 
 #[test]
@@ -113,7 +131,10 @@ fn cordoned_target_keeps_its_release_when_others_go_back() {
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
     world.ok(RolloutAction::RevertTargets { rollout: id, targets: targets.clone() });
     world.ok(RolloutAction::FinishRollback { rollout: id, unreachable: targets });
-    assert_eq!((world.rollout(id).state, world.assigned(1)), (RolloutState::RolledBack, Some(first)));
+    assert_eq!(
+        (world.rollout(id).state, world.assigned(1)),
+        (RolloutState::RolledBack, Some(first))
+    );
 }
 
 #[test]
@@ -125,13 +146,17 @@ fn target_cordoned_during_a_rollout_is_not_changed() {
     let canary = world.wave_targets(id).min().unwrap();
     world.ok(FleetAction::Cordon { name: name(&format!("web-{canary}")), why: "disk".into() });
     let targets = world.wave_targets(id);
-    let tell = RolloutAction::AssignTargets { rollout: id, targets, left_out: RoaringBitmap::new() };
+    let tell =
+        RolloutAction::AssignTargets { rollout: id, targets, left_out: RoaringBitmap::new() };
     assert_eq!(world.refused(tell), "illegal_transition");
 }
 
 #[test]
 fn services_lease_one_pair_each_and_a_full_range_is_refused() {
-    let text = FILE.replace("[deploy", "[service.api]\ncommand = [\"bin/api\"]\nports = { http = \"auto\" }\n[deploy");
+    let text = FILE.replace(
+        "[deploy",
+        "[service.api]\ncommand = [\"bin/api\"]\nports = { http = \"auto\" }\n[deploy",
+    );
     let file = PipelineFile::parse(&text).unwrap();
     let (mut world, _) = World::with_fleet(1, FILE);
     world.deployed(1, &file);
@@ -140,11 +165,19 @@ fn services_lease_one_pair_each_and_a_full_range_is_refused() {
     assert_eq!(pairs, [[20_000, 20_001], [20_002, 20_003]]);
     let mut narrow = info(1);
     narrow.ports.last = narrow.ports.first + 1;
-    assert_eq!(world.refused(FleetAction::Join { info: narrow.clone() }), "no_free_ports", "it could not run what is deployed");
+    assert_eq!(
+        world.refused(FleetAction::Join { info: narrow.clone() }),
+        "no_free_ports",
+        "it could not run what is deployed"
+    );
     narrow.ports.last = narrow.ports.first;
     assert_eq!(world.refused(FleetAction::Join { info: narrow }), "invalid");
     world.deployed(2, &file);
-    assert_eq!(world.tables.scan::<PortLeases>(&Scan::all(), 9).unwrap(), leases, "each keeps its own");
+    assert_eq!(
+        world.tables.scan::<PortLeases>(&Scan::all(), 9).unwrap(),
+        leases,
+        "each keeps its own"
+    );
 }
 
 #[test]
@@ -165,7 +198,10 @@ fn straggler_that_leaves_its_environment_is_no_longer_retained() {
 
 #[test]
 fn leases_follow_the_port_range_of_their_target() {
-    let file = PipelineFile::parse(&FILE.replace("{ http = \"auto\" }", "{ admin = \"auto\", http = \"auto\" }")).unwrap();
+    let file = PipelineFile::parse(
+        &FILE.replace("{ http = \"auto\" }", "{ admin = \"auto\", http = \"auto\" }"),
+    )
+    .unwrap();
     let (mut world, _) = World::with_fleet(2, FILE);
     world.deployed(1, &file);
     let pairs = |world: &World, target: u32| -> Vec<[u16; 2]> {
@@ -174,13 +210,23 @@ fn leases_follow_the_port_range_of_their_target() {
     };
     let before = pairs(&world, 0);
     assert_eq!(before, [[20_000, 20_001], [20_002, 20_003]]);
-    let moved = |first: u16, last: u16| FleetAction::Join { info: TargetInfo { ports: PortRange { first, last }, ..info(0) } };
+    let moved = |first: u16, last: u16| FleetAction::Join {
+        info: TargetInfo { ports: PortRange { first, last }, ..info(0) },
+    };
     world.ok(moved(20_002, 20_005));
-    assert_eq!(pairs(&world, 0), [[20_004, 20_005], [20_002, 20_003]], "what is within the range stays");
+    assert_eq!(
+        pairs(&world, 0),
+        [[20_004, 20_005], [20_002, 20_003]],
+        "what is within the range stays"
+    );
     world.ok(moved(30_000, 30_099));
     assert_eq!(pairs(&world, 0), [[30_000, 30_001], [30_002, 30_003]]);
     assert_eq!(pairs(&world, 1), before, "another target keeps its own");
-    assert_eq!(world.refused(moved(40_000, 40_001)), "no_free_ports", "it could not run what is deployed");
+    assert_eq!(
+        world.refused(moved(40_000, 40_001)),
+        "no_free_ports",
+        "it could not run what is deployed"
+    );
 }
 
 #[test]
@@ -197,19 +243,30 @@ fn fixed_port_within_the_range_of_a_target_is_refused() {
 fn fixed_port_counts_only_against_targets_whose_range_has_it() {
     let (mut world, _) = World::with_fleet(1, FILE);
     for (number, first, last) in [(1, 30_000, 30_099), (2, 40_000, 40_001)] {
-        world.ok(FleetAction::Join { info: TargetInfo { ports: PortRange { first, last }, ..info(number) } });
+        world.ok(FleetAction::Join {
+            info: TargetInfo { ports: PortRange { first, last }, ..info(number) },
+        });
     }
-    let file = PipelineFile::parse(&FILE.replace("\"auto\"", "\"auto\", admin = \"auto\", debug = 30050")).unwrap();
+    let file =
+        PipelineFile::parse(&FILE.replace("\"auto\"", "\"auto\", admin = \"auto\", debug = 30050"))
+            .unwrap();
     let id = world.release(1, &file);
     let release: Release = world.get(release_key(&id));
-    assert_eq!(without_ports(&world.tables, &world.members(), &release).unwrap(), RoaringBitmap::from([1, 2]));
+    assert_eq!(
+        without_ports(&world.tables, &world.members(), &release).unwrap(),
+        RoaringBitmap::from([1, 2])
+    );
     let narrow = refuse(&world.tables, &RoaringBitmap::from([2]), &release);
-    assert!(matches!(narrow, Err(RuleError::Rejected(Rejection::NoFreePorts { .. }))), "{narrow:?}");
+    assert!(
+        matches!(narrow, Err(RuleError::Rejected(Rejection::NoFreePorts { .. }))),
+        "{narrow:?}"
+    );
 }
 
 #[test]
 fn ports_that_no_release_needs_are_released() {
-    let with = |ports: &str| PipelineFile::parse(&FILE.replace("{ http = \"auto\" }", ports)).unwrap();
+    let with =
+        |ports: &str| PipelineFile::parse(&FILE.replace("{ http = \"auto\" }", ports)).unwrap();
     let (one, two) = (with("{ http = \"auto\" }"), with("{ http = \"auto\", admin = \"auto\" }"));
     let (mut world, _) = World::with_fleet(3, FILE);
     let leases = |world: &World| {
@@ -249,8 +306,13 @@ fn target_gets_a_pipeline_from_one_environment_only() {
     };
     let Subject::Rollout(id) = world.ok(start).outcome.subject else { panic!("not a rollout") };
     world.begin(id);
-    let Some(EndReason::Rejected(refused)) = world.rollout(id).head.end_reason else { panic!("it has begun") };
-    assert!(refused.code() == "shared_target" && refused.to_string().contains("production"), "{refused}");
+    let Some(EndReason::Rejected(refused)) = world.rollout(id).head.end_reason else {
+        panic!("it has begun")
+    };
+    assert!(
+        refused.code() == "shared_target" && refused.to_string().contains("production"),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -262,7 +324,8 @@ fn hash_of_desired_state_changes_with_what_runs_and_with_nothing_else() {
     world.request(2);
     assert!(of(&world).state_version > before.state_version && of(&world).hash() == before.hash());
     let ports = |other: &mut DesiredTarget| {
-        let services = other.deployments.values_mut().flat_map(|release| release.services.values_mut());
+        let services =
+            other.deployments.values_mut().flat_map(|release| release.services.values_mut());
         services.flat_map(|service| service.ports.values_mut()).for_each(|pair| pair[1] += 1);
     };
     let pipeline = |other: &mut DesiredTarget| {
@@ -288,7 +351,11 @@ fn change_of_a_desired_state_is_completed_only_from_the_state_that_it_changes() 
         desired(&world.tables, &world.get(key(0_u32)), world.index).unwrap()
     });
     let rest = DesiredTarget { deployments: BTreeMap::new(), ..new.clone() };
-    let change = DesiredChange { desired: rest, unchanged: BTreeSet::from([name("shop")]), hash: new.hash() };
+    let change = DesiredChange {
+        desired: rest,
+        unchanged: BTreeSet::from([name("shop")]),
+        hash: new.hash(),
+    };
     assert_eq!(change.clone().complete(&old), None);
     assert_eq!(change.complete(&new).as_ref(), Some(&new));
 }
@@ -298,7 +365,10 @@ fn agent_is_found_at_each_server_that_it_is_connected_to() {
     let (mut world, _) = World::with_fleet(3, FILE);
     world.connect(1, &(0..2).collect());
     world.connect(2, &(1..2).collect());
-    assert_eq!([0, 1, 2].map(|target| servers_of(&world.tables, target).unwrap()), [vec![1_u64], vec![1, 2], vec![]]);
+    assert_eq!(
+        [0, 1, 2].map(|target| servers_of(&world.tables, target).unwrap()),
+        [vec![1_u64], vec![1, 2], vec![]]
+    );
 }
 
 #[test]
@@ -308,14 +378,20 @@ fn gateway_that_registers_is_published_so_that_every_server_waits_for_it() {
         name: "edge".into(),
         serves: ServedServices::All,
     });
-    assert!(applied.changes.iter().any(|change| matches!(change, Change::Gateway(gateway) if gateway.name == "edge")));
+    assert!(
+        applied
+            .changes
+            .iter()
+            .any(|change| matches!(change, Change::Gateway(gateway) if gateway.name == "edge"))
+    );
 }
 
 #[test]
 fn target_that_would_get_a_pipeline_from_two_environments_does_not_join() {
     let (mut world, file) = selected(2);
     let release = world.deployed(1, &file);
-    let (selector, policy) = (BTreeMap::from([("tier".into(), "test".into())]), PolicyLimits::default());
+    let (selector, policy) =
+        (BTreeMap::from([("tier".into(), "test".into())]), PolicyLimits::default());
     world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy });
     let join = |number, role: &str| {
         let labels = BTreeMap::from([("role".into(), role.into()), ("tier".into(), "test".into())]);
@@ -324,7 +400,14 @@ fn target_that_would_get_a_pipeline_from_two_environments_does_not_join() {
     world.ok(join(5, "none"));
     world.clone().ok(join(6, "web"));
     let (environment, purpose) = (name("staging"), Purpose::Deploy);
-    let start = RolloutAction::Create { environment, release, purpose, why: None, if_plan: None, force: false };
+    let start = RolloutAction::Create {
+        environment,
+        release,
+        purpose,
+        why: None,
+        if_plan: None,
+        force: false,
+    };
     let Subject::Rollout(id) = world.ok(start).outcome.subject else { panic!("not a rollout") };
     world.begin(id);
     assert_eq!(world.refused(join(6, "web")), "shared_target", "from now on both run it");
@@ -339,7 +422,10 @@ fn join_is_bounded_and_idempotent() {
     let bad = [
         TargetInfo { zone: String::new(), ..info(1) },
         TargetInfo { region: "x".repeat(101), ..info(1) },
-        TargetInfo { labels: (0..33).map(|number| (number.to_string(), String::new())).collect(), ..info(1) },
+        TargetInfo {
+            labels: (0..33).map(|number| (number.to_string(), String::new())).collect(),
+            ..info(1)
+        },
     ];
     for info in bad {
         assert_eq!(world.refused(FleetAction::Join { info }), "invalid");
@@ -365,7 +451,11 @@ fn new_version_of_an_agent_reads_the_same_number_of_records_whatever_environment
         let (mut world, _) = World::with_fleet(1, FILE);
         for number in 0..environments {
             let (selector, policy) = (BTreeMap::new(), PolicyLimits::default());
-            world.ok(EnvironmentAction::Create { name: name(&format!("e{number}")), selector, policy });
+            world.ok(EnvironmentAction::Create {
+                name: name(&format!("e{number}")),
+                selector,
+                policy,
+            });
         }
         world.ok(FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..info(0) } });
         world.reads
@@ -388,8 +478,13 @@ fn join_reads_the_leases_of_its_chunk_once_however_many_releases_run_there() {
                 retention: Retention::default(),
             });
             let (commit, git_ref, file) = (commit(number), "HEAD".into(), Box::new(file.clone()));
-            let import =
-                BuildAction::ImportArtifact { pipeline: pipeline.clone(), commit, git_ref, artifact: artifact(number), file };
+            let import = BuildAction::ImportArtifact {
+                pipeline: pipeline.clone(),
+                commit,
+                git_ref,
+                artifact: artifact(number),
+                file,
+            };
             world.ok(import);
             let stable = Some(ReleaseId { pipeline: pipeline.clone(), number: 1 });
             world.put(&Deployment { stable, ..Deployment::new(name("production"), pipeline) });
@@ -459,9 +554,19 @@ fn drain_and_return_of_a_target_read_no_deployment_of_other_environments() {
     let reads = |pipelines: u32| {
         let (mut world, _) = World::with_fleet(2, FILE);
         let selector = [("role".to_owned(), "other".to_owned())].into();
-        world.ok(EnvironmentAction::Create { name: name("other"), selector, policy: Default::default() });
-        (0..pipelines).for_each(|number| world.put(&Deployment::new(name("other"), name(&format!("p{number}")))));
-        [FleetAction::Drain { name: name("web-1"), why: None }, FleetAction::Uncordon { name: name("web-1") }].map(|action| {
+        world.ok(EnvironmentAction::Create {
+            name: name("other"),
+            selector,
+            policy: Default::default(),
+        });
+        (0..pipelines).for_each(|number| {
+            world.put(&Deployment::new(name("other"), name(&format!("p{number}"))))
+        });
+        [
+            FleetAction::Drain { name: name("web-1"), why: None },
+            FleetAction::Uncordon { name: name("web-1") },
+        ]
+        .map(|action| {
             world.ok(action);
             world.reads
         })
@@ -479,11 +584,21 @@ fn new_selector_reads_the_leases_of_a_chunk_once_for_all_pipelines() {
             for number in 1..pipelines {
                 let id = ReleaseId { pipeline: name(&format!("p{number}")), ..stable.clone() };
                 world.put(&Release { id: id.clone(), ..release.clone() });
-                world.put(&Deployment { stable: Some(id.clone()), ..Deployment::new(name("production"), id.pipeline) });
+                world.put(&Deployment {
+                    stable: Some(id.clone()),
+                    ..Deployment::new(name("production"), id.pipeline)
+                });
             }
             for number in 0..foreign {
-                let (pipeline, service, port) = (name(&format!("foreign-{number}")), name("web"), name("http"));
-                world.put(&PortLeases { chunk: 0, pipeline, service, port, first_ports: Default::default() });
+                let (pipeline, service, port) =
+                    (name(&format!("foreign-{number}")), name("web"), name("http"));
+                world.put(&PortLeases {
+                    chunk: 0,
+                    pipeline,
+                    service,
+                    port,
+                    first_ports: Default::default(),
+                });
             }
             world.ok(select([("role".to_owned(), "none".to_owned())].into()));
             world.ok(FleetAction::Join { info: info(2) });

@@ -16,8 +16,10 @@ use crate::{
     units::Millis,
 };
 
-const BOUND: &str = r#"{ prometheus = 'queue{release="${release}",env="${environment}"}', below = 1000 }"#;
-const COMPARE: &str = r#"{ prometheus = 'rate(cpu{release="${release}"}[1s])', compare = "not-higher" }"#;
+const BOUND: &str =
+    r#"{ prometheus = 'queue{release="${release}",env="${environment}"}', below = 1000 }"#;
+const COMPARE: &str =
+    r#"{ prometheus = 'rate(cpu{release="${release}"}[1s])', compare = "not-higher" }"#;
 
 fn with_gates(gates: &str) -> SecondDeploy {
     baking(&format!("gates = [{gates}]"))
@@ -38,7 +40,9 @@ fn verdict(deploy: &SecondDeploy, reading: GateReading, seconds: u64) -> Option<
 
 fn requests(count: u64, failed: u64) -> GateReading {
     let mut reading = HttpReading::default();
-    (0..count).for_each(|request| reading.record(if request < failed { Err("status 500".into()) } else { Ok(()) }));
+    (0..count).for_each(|request| {
+        reading.record(if request < failed { Err("status 500".into()) } else { Ok(()) })
+    });
     GateReading::Http(reading)
 }
 
@@ -58,35 +62,60 @@ fn series(factor: f64) -> GateReading {
 fn http_gate_fails_a_release_before_it_has_any_traffic() {
     let deploy = with_gates("{ http = '/deep' }");
     assert_eq!((deploy.head().gate, deploy.traffic().as_str()), (Gate::Check, "0%"));
-    assert_eq!([19, 20].map(|count| verdict(&deploy, requests(count, 0), 2)), [None, Some(Verdict::Pass)]);
+    assert_eq!(
+        [19, 20].map(|count| verdict(&deploy, requests(count, 0), 2)),
+        [None, Some(Verdict::Pass)]
+    );
     let (verdict, evidence) = concluded(&deploy, &readings([requests(1, 1)]), 0).unwrap();
     assert_eq!(verdict, Verdict::Fail);
-    assert!(matches!(evidence, Evidence::Http { path, last_failure: Some(last), .. } if path == "/deep" && last == "status 500"));
+    assert!(
+        matches!(evidence, Evidence::Http { path, last_failure: Some(last), .. } if path == "/deep" && last == "status 500")
+    );
 }
 
 #[test]
 fn http_gate_fails_as_soon_as_the_bake_cannot_reach_its_share_of_successes() {
     let mut deploy = with_gates("{ http = '/deep', success = '98%' }");
     deploy.pass();
-    assert_eq!([2, 3].map(|failed| verdict(&deploy, requests(10, failed), 1)), [None, Some(Verdict::Fail)]);
-    assert_eq!([9, 10].map(|seconds| verdict(&deploy, requests(100, 2), seconds)), [None, Some(Verdict::Pass)]);
-    assert_eq!(verdict(&deploy, requests(50, 2), 10), Some(Verdict::Fail), "fewer requests allow fewer failures");
+    assert_eq!(
+        [2, 3].map(|failed| verdict(&deploy, requests(10, failed), 1)),
+        [None, Some(Verdict::Fail)]
+    );
+    assert_eq!(
+        [9, 10].map(|seconds| verdict(&deploy, requests(100, 2), seconds)),
+        [None, Some(Verdict::Pass)]
+    );
+    assert_eq!(
+        verdict(&deploy, requests(50, 2), 10),
+        Some(Verdict::Fail),
+        "fewer requests allow fewer failures"
+    );
 }
 
 #[test]
 fn http_gate_that_could_send_too_few_requests_pauses() {
     let mut deploy = with_gates("{ http = '/deep' }");
     deploy.pass();
-    assert_eq!([69, 70].map(|seconds| verdict(&deploy, requests(0, 0), seconds)), [None, Some(Verdict::Inconclusive)]);
+    assert_eq!(
+        [69, 70].map(|seconds| verdict(&deploy, requests(0, 0), seconds)),
+        [None, Some(Verdict::Inconclusive)]
+    );
 }
 
 #[test]
 fn three_values_in_a_row_within_bounds_pass_at_the_end_of_the_bake_with_the_query_that_was_sent() {
     let deploy = with_gates(BOUND);
-    assert_eq!(verdict(&deploy, answers(&deploy, &[Ok(1.0), Ok(2000.0), Ok(1.0), Ok(1.0)]), 10), None);
-    let reading = readings([answers(&deploy, &[Ok(2000.0), Ok(2000.0), Ok(1.0), Ok(1.0), Ok(999.5)])]);
+    assert_eq!(
+        verdict(&deploy, answers(&deploy, &[Ok(1.0), Ok(2000.0), Ok(1.0), Ok(1.0)]), 10),
+        None
+    );
+    let reading =
+        readings([answers(&deploy, &[Ok(2000.0), Ok(2000.0), Ok(1.0), Ok(1.0), Ok(999.5)])]);
     assert_eq!(concluded(&deploy, &reading, 9), None);
-    let Some((Verdict::Pass, Evidence::Query { query, result })) = concluded(&deploy, &reading, 10) else { panic!("no pass") };
+    let Some((Verdict::Pass, Evidence::Query { query, result })) = concluded(&deploy, &reading, 10)
+    else {
+        panic!("no pass")
+    };
     assert_eq!(query, r#"queue{release="shop@2",env="production"}"#);
     assert!(matches!(&result, QueryResult::Value { value, .. } if value == "999.5"), "{result:?}");
 }
@@ -94,17 +123,28 @@ fn three_values_in_a_row_within_bounds_pass_at_the_end_of_the_bake_with_the_quer
 #[test]
 fn three_values_in_a_row_out_of_bounds_fail_and_fewer_hold_up_the_pass() {
     let deploy = with_gates(BOUND);
-    let after = |count, seconds| verdict(&deploy, answers(&deploy, &vec![Ok(1000.0); count]), seconds);
-    assert_eq!([after(3, 1), after(2, 10), after(1, 70)], [Some(Verdict::Fail), None, Some(Verdict::Fail)]);
+    let after =
+        |count, seconds| verdict(&deploy, answers(&deploy, &vec![Ok(1000.0); count]), seconds);
+    assert_eq!(
+        [after(3, 1), after(2, 10), after(1, 70)],
+        [Some(Verdict::Fail), None, Some(Verdict::Fail)]
+    );
     let pausing = with_gates("{ prometheus = 'up', above = 0, on_failure = 'pause' }");
-    assert_eq!(verdict(&pausing, answers(&pausing, &[Ok(0.0), Ok(0.0), Ok(0.0)]), 1), Some(Verdict::Suspect));
+    assert_eq!(
+        verdict(&pausing, answers(&pausing, &[Ok(0.0), Ok(0.0), Ok(0.0)]), 1),
+        Some(Verdict::Suspect)
+    );
 }
 
 #[test]
 fn query_without_a_number_never_passes() {
     let (bound, compare) = (with_gates(BOUND), with_gates(COMPARE));
-    let mut cases = vec![(&bound, answers(&bound, &[])), (&compare, GateReading::Series(Ok((vec![1.0; 4], vec![1.0; 10]))))];
-    for error in [QueryError::NoData, QueryError::Ambiguous, QueryError::Failed("timed out".into())] {
+    let mut cases = vec![
+        (&bound, answers(&bound, &[])),
+        (&compare, GateReading::Series(Ok((vec![1.0; 4], vec![1.0; 10])))),
+    ];
+    for error in [QueryError::NoData, QueryError::Ambiguous, QueryError::Failed("timed out".into())]
+    {
         cases.push((&bound, answers(&bound, &[Ok(1.0), Err(error.clone())])));
         cases.push((&compare, GateReading::Series(Err(error))));
     }
@@ -117,7 +157,10 @@ fn query_without_a_number_never_passes() {
 #[test]
 fn server_without_prometheus_pauses_the_rollout_at_once() {
     let deploy = with_gates(BOUND);
-    assert_eq!(verdict(&deploy, answers(&deploy, &[Err(QueryError::NotConfigured)]), 0), Some(Verdict::Inconclusive));
+    assert_eq!(
+        verdict(&deploy, answers(&deploy, &[Err(QueryError::NotConfigured)]), 0),
+        Some(Verdict::Inconclusive)
+    );
 }
 
 #[test]
@@ -125,24 +168,41 @@ fn comparison_pauses_a_release_that_is_clearly_worse_unless_the_file_asks_for_a_
     let deploy = with_gates(COMPARE);
     let verdicts = [0.5, 1.0, 1.1, 2.0].map(|factor| verdict(&deploy, series(factor), 10).unwrap());
     assert_eq!(verdicts, [Verdict::Pass, Verdict::Pass, Verdict::Pass, Verdict::Suspect]);
-    let deploy = with_gates(&COMPARE.replace("\"not-higher\"", "'not-lower', on_failure = 'rollback'"));
-    assert_eq!([0.5, 2.0].map(|factor| verdict(&deploy, series(factor), 10).unwrap()), [Verdict::Fail, Verdict::Pass]);
+    let deploy =
+        with_gates(&COMPARE.replace("\"not-higher\"", "'not-lower', on_failure = 'rollback'"));
+    assert_eq!(
+        [0.5, 2.0].map(|factor| verdict(&deploy, series(factor), 10).unwrap()),
+        [Verdict::Fail, Verdict::Pass]
+    );
 }
 
 #[test]
 fn comparison_reads_windows_that_do_not_overlap() {
     let gate = first_gate(&with_gates(&COMPARE.replace("[1s]", "[2s]")));
-    assert_eq!(comparison_times(&gate, Millis::from_secs(11)), [0, 2, 4, 6, 8].map(Millis::from_secs));
+    assert_eq!(
+        comparison_times(&gate, Millis::from_secs(11)),
+        [0, 2, 4, 6, 8].map(Millis::from_secs)
+    );
     assert_eq!(comparison_times(&gate, Millis::from_secs(3600)).len(), 20);
 }
 
 #[test]
 fn failure_of_one_gate_comes_before_the_pause_for_another() {
     let deploy = with_gates(&format!("{BOUND}, {BOUND}"));
-    let both = [answers(&deploy, &[Err(QueryError::NotConfigured)]), answers(&deploy, &[Ok(1e6), Ok(1e6), Ok(1e6)])];
+    let both = [
+        answers(&deploy, &[Err(QueryError::NotConfigured)]),
+        answers(&deploy, &[Ok(1e6), Ok(1e6), Ok(1e6)]),
+    ];
     let next = action(&deploy, &readings(both), 3);
     assert!(
-        matches!(next, Some(RolloutAction::RecordVerdict { gate: Gate::Prometheus(1), verdict: Verdict::Fail, .. })),
+        matches!(
+            next,
+            Some(RolloutAction::RecordVerdict {
+                gate: Gate::Prometheus(1),
+                verdict: Verdict::Fail,
+                ..
+            })
+        ),
         "{next:?}"
     );
 }

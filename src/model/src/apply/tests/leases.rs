@@ -15,8 +15,8 @@ use crate::{
     command::*,
     event::Subject,
     fleet::{
-        EnvironmentEdit, PortLeases, PortRange, TargetInfo, chunk::TargetChunk, chunk_values::ChunkValues, observation::Progress,
-        port_leases,
+        EnvironmentEdit, PortLeases, PortRange, TargetInfo, chunk::TargetChunk,
+        chunk_values::ChunkValues, observation::Progress, port_leases,
     },
     ids::{ReleaseId, RolloutId},
     pipeline_file::PipelineFile,
@@ -26,7 +26,8 @@ use crate::{
 
 /// A pipeline file with the ports `admin` and `http`, which changes one target at a time.
 fn two_ports() -> PipelineFile {
-    let text = FILE.replace(r#"waves = [1, "50%", "100%"]"#, "strategy = \"rolling\"\nmax_unavailable = 1");
+    let text = FILE
+        .replace(r#"waves = [1, "50%", "100%"]"#, "strategy = \"rolling\"\nmax_unavailable = 1");
     PipelineFile::parse(&text.replace("{ http", r#"{ admin = "auto", http"#)).unwrap()
 }
 
@@ -37,7 +38,12 @@ fn leased(world: &World, target: u32) -> Vec<&str> {
 }
 
 fn join_with_one_pair(target: u32, role: &str) -> FleetAction {
-    FleetAction::Join { info: TargetInfo { ports: PortRange { first: 20_000, last: 20_001 }, ..labeled(target, role) } }
+    FleetAction::Join {
+        info: TargetInfo {
+            ports: PortRange { first: 20_000, last: 20_001 },
+            ..labeled(target, role)
+        },
+    }
 }
 
 /// Leases another pipeline all ports of `target` but its first pair.
@@ -50,10 +56,15 @@ pub(super) fn use_up_ports(world: &mut World, target: u32) {
     }
 }
 
-/// Creates the environment `staging` of the targets with `role`, and begins to deploy `release` there.
+/// Creates the environment `staging` of the targets with `role`, and begins to deploy `release`
+/// there.
 fn start_in_staging(world: &mut World, role: &str, release: ReleaseId) -> RolloutId {
     let selector = labeled(0, role).labels;
-    world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy: Default::default() });
+    world.ok(EnvironmentAction::Create {
+        name: name("staging"),
+        selector,
+        policy: Default::default(),
+    });
     let create = RolloutAction::Create {
         environment: name("staging"),
         release,
@@ -143,7 +154,11 @@ fn join_does_not_write_the_leases_of_other_targets() {
     world.deployed(1, &file);
     world.ok(FleetAction::Join { info: labeled(1, "none") });
     let applied = world.ok(FleetAction::Join { info: labeled(1, "spare") });
-    assert!(!applied.changes.iter().any(|change| matches!(change, Change::PortLeases(_))), "{:?}", applied.changes);
+    assert!(
+        !applied.changes.iter().any(|change| matches!(change, Change::PortLeases(_))),
+        "{:?}",
+        applied.changes
+    );
 }
 
 #[test]
@@ -179,7 +194,8 @@ fn target_that_moved_during_a_rollout_keeps_the_ports_that_its_new_environment_n
 }
 
 #[test]
-fn target_that_returns_during_a_rollback_is_leased_the_ports_of_the_release_that_it_is_still_assigned() {
+fn target_that_returns_during_a_rollback_is_leased_the_ports_of_the_release_that_it_is_still_assigned()
+ {
     let (mut world, file) = selected(2);
     let good = world.deployed(1, &file);
     let bad = world.release(2, &two_ports());
@@ -195,8 +211,10 @@ fn target_that_returns_during_a_rollback_is_leased_the_ports_of_the_release_that
 
 #[test]
 fn target_that_leaves_its_environment_frees_its_ports() {
-    let leaves: [Action; 2] =
-        [FleetAction::Join { info: labeled(0, "none") }.into(), select([("tier".into(), "gold".into())].into()).into()];
+    let leaves: [Action; 2] = [
+        FleetAction::Join { info: labeled(0, "none") }.into(),
+        select([("tier".into(), "gold".into())].into()).into(),
+    ];
     for action in leaves {
         let (mut world, file) = selected(1);
         let mut stays = labeled(1, "web");
@@ -223,7 +241,9 @@ fn drained_target_keeps_its_ports_until_it_returns_without_their_pipeline() {
     let (mut world, file) = selected(1);
     world.deployed(1, &file);
     world.deployed(2, &two_ports());
-    let pairs = |world: &World| Vec::from_iter(world.tables.records::<PortLeases>().filter_map(|leases| leases.pair(0)));
+    let pairs = |world: &World| {
+        Vec::from_iter(world.tables.records::<PortLeases>().filter_map(|leases| leases.pair(0)))
+    };
     let before = vec![[20_002, 20_003], [20_000, 20_001]];
     for (role, after) in [("web", &before), ("none", &Vec::new())] {
         world.ok(FleetAction::Drain { name: name("web-0"), why: None });
@@ -241,7 +261,8 @@ fn target_keeps_its_ports_when_it_leaves_an_environment_that_does_not_run_the_pi
     let id = start_in_staging(&mut world, "web", release);
     world.ok(RolloutAction::Abort { rollout: id, why: None });
     world.deployed(2, &file);
-    let edit = EnvironmentEdit { selector: Some(labeled(0, "none").labels), ..EnvironmentEdit::default() };
+    let edit =
+        EnvironmentEdit { selector: Some(labeled(0, "none").labels), ..EnvironmentEdit::default() };
     world.ok(EnvironmentAction::Edit { name: name("staging"), edit });
     assert_eq!(leased(&world, 0), ["http"]);
 }

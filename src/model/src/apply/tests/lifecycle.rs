@@ -11,10 +11,16 @@ use crate::{
     change::Change,
     command::*,
     event::Subject,
-    fleet::{Environment, EnvironmentEdit, PolicyLimits, PortLeases, Target, TargetInfo, observation::Progress},
+    fleet::{
+        Environment, EnvironmentEdit, PolicyLimits, PortLeases, Target, TargetInfo,
+        observation::Progress,
+    },
     ids::ReleaseId,
     lifecycle::{Blocker, Consequence, Leftovers, cleanup::CLEANED_AT_ONCE_MAX, consequences},
-    pipeline::{ConsideredRef, GitLogin, Pipeline, PipelineEdit, Retention, SkipReason, Source, SourceAccessEdit},
+    pipeline::{
+        ConsideredRef, GitLogin, Pipeline, PipelineEdit, Retention, SkipReason, Source,
+        SourceAccessEdit,
+    },
     pipeline_file::PipelineFile,
     principal::Principal,
     rejection::{Rejection, RuleError},
@@ -32,7 +38,14 @@ fn undeploy() -> EnvironmentAction {
 
 fn create(pipeline: &str, source: Source) -> PipelineAction {
     let (file, retention) = ("swell.toml".into(), Retention::default());
-    PipelineAction::Create { name: name(pipeline), source, file, concurrency: 1, supersede: true, retention }
+    PipelineAction::Create {
+        name: name(pipeline),
+        source,
+        file,
+        concurrency: 1,
+        supersede: true,
+        retention,
+    }
 }
 
 fn remote() -> Source {
@@ -41,7 +54,14 @@ fn remote() -> Source {
 
 fn deploy(release: &str, environment: &str) -> RolloutAction {
     let (environment, release) = (name(environment), name(release));
-    RolloutAction::Create { environment, release, purpose: Purpose::Deploy, why: None, if_plan: None, force: false }
+    RolloutAction::Create {
+        environment,
+        release,
+        purpose: Purpose::Deploy,
+        why: None,
+        if_plan: None,
+        force: false,
+    }
 }
 
 fn gold() -> BTreeMap<String, String> {
@@ -54,7 +74,12 @@ pub(super) fn select(selector: BTreeMap<String, String>) -> EnvironmentAction {
 }
 
 fn stops(targets: u64, serving_after: u64) -> Consequence {
-    Consequence::Stops { environment: name("production"), pipeline: name("shop"), targets, serving_after }
+    Consequence::Stops {
+        environment: name("production"),
+        pipeline: name("shop"),
+        targets,
+        serving_after,
+    }
 }
 
 /// Applies an action after its dry run, and returns the consequences that were announced.
@@ -67,7 +92,9 @@ fn change(world: &mut World, action: impl Into<Action>) -> Vec<Consequence> {
 }
 
 fn blockers(world: &mut World, action: impl Into<Action>) -> Vec<Blocker> {
-    let Err(Rejection::InUse { blockers, .. }) = world.try_apply(action) else { panic!("nothing blocks it") };
+    let Err(Rejection::InUse { blockers, .. }) = world.try_apply(action) else {
+        panic!("nothing blocks it")
+    };
     blockers
 }
 
@@ -91,7 +118,11 @@ fn dry_run_gives_the_reason_for_which_its_action_would_be_refused() {
     };
     assert_eq!(refused(&world.tables, undeploy(), None), "not_deployed");
     assert_eq!(refused(&world.tables, select(gold()), Some(1)), "revision_changed");
-    assert_eq!(refused(&MemoryTables::new(), select(gold()), None), "not_found", "before the first event");
+    assert_eq!(
+        refused(&MemoryTables::new(), select(gold()), None),
+        "not_found",
+        "before the first event"
+    );
 }
 
 #[test]
@@ -108,8 +139,14 @@ fn undeploy_takes_routes_assignments_and_ports_and_says_who_has_not_stopped() {
     world.ok(EnvironmentAction::Unfreeze { name: name("production") });
 
     assert_eq!(change(&mut world, undeploy()), [stops(3, 0)]);
-    assert_eq!((world.assigned(0), route_table(&world.tables, world.index).unwrap().services().len()), (None, 0));
-    assert_eq!(world.tables.records::<PortLeases>().count() + world.tables.records::<Deployment>().count(), 0);
+    assert_eq!(
+        (world.assigned(0), route_table(&world.tables, world.index).unwrap().services().len()),
+        (None, 0)
+    );
+    assert_eq!(
+        world.tables.records::<PortLeases>().count() + world.tables.records::<Deployment>().count(),
+        0
+    );
     world.report(0, None, Progress::Stopped, false);
     world.connect(1, &[0, 1].into());
     let left = Leftovers::of(&world.tables, &Subject::Pipeline(name("shop"))).unwrap();
@@ -122,10 +159,17 @@ fn quarantine_outlasts_undeploy_and_renames() {
     let rename = EnvironmentAction::Rename { name: name("production"), to: name("live") };
     let deployed = Blocker::Deployment { environment: name("production"), pipeline: name("shop") };
     assert_eq!(blockers(&mut world, rename.clone()), [deployed]);
-    assert!(world.try_apply(rename.clone()).unwrap_err().hint().contains("`swell undeploy shop --env production`"));
+    assert!(
+        world
+            .try_apply(rename.clone())
+            .unwrap_err()
+            .hint()
+            .contains("`swell undeploy shop --env production`")
+    );
     world.ok(undeploy());
     assert_eq!(world.refused(deploy("shop@2", "production")), "quarantined");
-    let named = Consequence::NamedInFile { environment: name("production"), pipeline: name("shop") };
+    let named =
+        Consequence::NamedInFile { environment: name("production"), pipeline: name("shop") };
     assert_eq!(change(&mut world, rename), [named]);
     assert_eq!(world.get::<Environment>(key("live")).revision, world.index);
     world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") });
@@ -140,7 +184,8 @@ fn selector_moves_deployments_and_shares_no_target() {
     world.ok(FleetAction::Join { info: TargetInfo { labels: gold(), ..info(0) } });
     assert_eq!(change(&mut world, select(gold())), []);
     let release = world.deployed(1, &file);
-    let starts = Consequence::Starts { environment: name("production"), pipeline: name("shop"), targets: 2 };
+    let starts =
+        Consequence::Starts { environment: name("production"), pipeline: name("shop"), targets: 2 };
     assert_eq!(change(&mut world, select(BTreeMap::new())), [starts]);
     assert_eq!(world.assigned(2), Some(release));
     assert!(world.tables.records::<PortLeases>().all(|leases| leases.pair(2).is_some()));
@@ -150,15 +195,33 @@ fn selector_moves_deployments_and_shares_no_target() {
     let selector = BTreeMap::from([("tier".into(), "tin".into())]);
     world.ok(FleetAction::Join { info: TargetInfo { labels: selector.clone(), ..info(1) } });
     let swapped = change(&mut world.clone(), select(selector.clone()));
-    assert_eq!(Vec::from_iter(swapped.iter().map(Consequence::is_destructive)), [true, false], "what stops comes first");
-    world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy: PolicyLimits::default() });
-    let Subject::Rollout(id) = world.ok(deploy("shop@1", "staging")).outcome.subject else { panic!("not a rollout") };
+    assert_eq!(
+        Vec::from_iter(swapped.iter().map(Consequence::is_destructive)),
+        [true, false],
+        "what stops comes first"
+    );
+    world.ok(EnvironmentAction::Create {
+        name: name("staging"),
+        selector,
+        policy: PolicyLimits::default(),
+    });
+    let Subject::Rollout(id) = world.ok(deploy("shop@1", "staging")).outcome.subject else {
+        panic!("not a rollout")
+    };
     world.begin(id);
-    world.ok(RolloutAction::AssignTargets { rollout: id, targets: [1].into(), left_out: Default::default() });
+    world.ok(RolloutAction::AssignTargets {
+        rollout: id,
+        targets: [1].into(),
+        left_out: Default::default(),
+    });
     assert_eq!(world.refused(select(BTreeMap::new())), "shared_target");
     world.ok(undeploy());
     let leases = world.tables.records::<PortLeases>().next().unwrap();
-    assert_eq!([0, 1].map(|target| leases.pair(target).is_some()), [false, true], "staging keeps its ports");
+    assert_eq!(
+        [0, 1].map(|target| leases.pair(target).is_some()),
+        [false, true],
+        "staging keeps its ports"
+    );
 }
 
 #[test]
@@ -183,7 +246,8 @@ fn edit_of_a_policy_leaves_the_rest_and_waits_for_no_rollout() {
     let release = world.release(1, &file);
     world.start(&release, Purpose::Deploy).unwrap();
     let mut edited = |min_bake: Option<u64>, wave: Option<&str>| {
-        let (min_bake, max_first_wave) = (min_bake.map(Millis), wave.map(|wave| wave.parse().unwrap()));
+        let (min_bake, max_first_wave) =
+            (min_bake.map(Millis), wave.map(|wave| wave.parse().unwrap()));
         let edit = EnvironmentEdit { min_bake, max_first_wave, ..EnvironmentEdit::default() };
         world.ok(EnvironmentAction::Edit { name: name("production"), edit });
         world.get::<Environment>(key("production")).policy
@@ -206,9 +270,14 @@ fn edit_of_a_policy_leaves_the_rest_and_waits_for_no_rollout() {
 fn drained_target_runs_nothing_until_it_is_uncordoned() {
     let (mut world, file) = World::with_fleet(2, FILE);
     world.deployed(1, &file);
-    assert_eq!(change(&mut world, FleetAction::Drain { name: name("web-1"), why: None }), [stops(1, 1)]);
+    assert_eq!(
+        change(&mut world, FleetAction::Drain { name: name("web-1"), why: None }),
+        [stops(1, 1)]
+    );
     assert_eq!(world.get::<Target>(key(1_u32)).revision, world.index);
-    let stopping = |world: &World| Leftovers::of(&world.tables, &Subject::Target(name("web-1"))).unwrap().stopping;
+    let stopping = |world: &World| {
+        Leftovers::of(&world.tables, &Subject::Target(name("web-1"))).unwrap().stopping
+    };
     assert_eq!(stopping(&world), [1].into());
     world.report(1, None, Progress::Stopping, false);
     assert_eq!(stopping(&world), [1].into(), "its instances still drain");
@@ -231,11 +300,18 @@ fn renamed_target_keeps_its_number_and_what_it_runs() {
     world.connect(1, &[0].into());
     assert_eq!(world.refused(rename("web-0")), "exists");
     world.ok(rename("db-1"));
-    assert_eq!(world.refused(FleetAction::Join { info: info(1) }), "address_in_use", "its agent with the old name");
+    assert_eq!(
+        world.refused(FleetAction::Join { info: info(1) }),
+        "address_in_use",
+        "its agent with the old name"
+    );
     world.ok(FleetAction::Join { info: TargetInfo { name: name("db-1"), ..info(1) } });
     assert_eq!((world.assigned(1), world.tables.records::<Target>().count()), (Some(release), 2));
     world.ok(FleetAction::Cordon { name: name("db-1"), why: String::new() });
-    assert_eq!(change(&mut world, FleetAction::Remove { name: name("db-1") }), [Consequence::Abandoned(name("shop"))]);
+    assert_eq!(
+        change(&mut world, FleetAction::Remove { name: name("db-1") }),
+        [Consequence::Abandoned(name("shop"))]
+    );
 }
 
 #[test]
@@ -246,34 +322,61 @@ fn edit_of_a_pipeline_is_checked_as_its_creation_and_waits_for_builds() {
     assert_eq!(world.refused(source(Source::Hosted(name("none")))), "not_found");
     let hostile = Source::Remote("--upload-pack=x".into());
     assert_eq!(world.refused(source(hostile.clone())), world.refused(create("other", hostile)));
-    assert_eq!(world.refused(edit(PipelineEdit { file: Some("../x".into()), ..PipelineEdit::default() })), "invalid");
+    assert_eq!(
+        world.refused(edit(PipelineEdit { file: Some("../x".into()), ..PipelineEdit::default() })),
+        "invalid"
+    );
     let build = world.request(1);
     assert_eq!(blockers(&mut world, source(remote())), [Blocker::Builds(name("shop"))]);
-    let other_file = edit(PipelineEdit { file: Some("other.toml".into()), ..PipelineEdit::default() });
+    let other_file =
+        edit(PipelineEdit { file: Some("other.toml".into()), ..PipelineEdit::default() });
     assert_eq!(blockers(&mut world, other_file), [Blocker::Builds(name("shop"))]);
-    let access = Box::new(SourceAccessEdit { submodule_repositories: Some([name("lib")].into()), ..SourceAccessEdit::default() });
-    world.ok(edit(PipelineEdit { concurrency: Some(2), supersede: Some(false), access, ..PipelineEdit::default() }));
+    let access = Box::new(SourceAccessEdit {
+        submodule_repositories: Some([name("lib")].into()),
+        ..SourceAccessEdit::default()
+    });
+    world.ok(edit(PipelineEdit {
+        concurrency: Some(2),
+        supersede: Some(false),
+        access,
+        ..PipelineEdit::default()
+    }));
     let mut busy = world.clone();
     for build in [build, busy.request(2)] {
         busy.ok(BuildAction::Assign { build, runner: name("r1") });
     }
-    let concurrency = |most| edit(PipelineEdit { concurrency: Some(most), ..PipelineEdit::default() });
+    let concurrency =
+        |most| edit(PipelineEdit { concurrency: Some(most), ..PipelineEdit::default() });
     assert_eq!(blockers(&mut busy, concurrency(1)), [Blocker::Builds(name("shop"))]);
     busy.ok(concurrency(2));
     world.ok(BuildAction::Cancel { build, why: None });
     world.ok(source(remote()));
     let pipeline: Pipeline = world.get(key("shop"));
     assert_eq!((pipeline.source, pipeline.concurrency, pipeline.supersede), (remote(), 2, false));
-    assert_eq!(Vec::from_iter(pipeline.access.submodule_repositories.iter().map(|name| name.as_str())), ["lib"]);
+    assert_eq!(
+        Vec::from_iter(pipeline.access.submodule_repositories.iter().map(|name| name.as_str())),
+        ["lib"]
+    );
 }
 
 #[test]
 fn edit_that_changes_only_a_login_or_its_host_key_is_stored() {
     let (mut world, _) = World::with_fleet(0, FILE);
     for host_key in ["ssh-ed25519 AAAAold", "ssh-ed25519 AAAAnew"] {
-        let login = GitLogin { address: "git@h:team".into(), secret: name("key"), user: None, host_keys: vec![host_key.into()] };
-        let access = Box::new(SourceAccessEdit { login: Some(login.clone()), ..SourceAccessEdit::default() });
-        world.ok(PipelineAction::Edit { name: name("shop"), edit: PipelineEdit { access, ..PipelineEdit::default() } });
+        let login = GitLogin {
+            address: "git@h:team".into(),
+            secret: name("key"),
+            user: None,
+            host_keys: vec![host_key.into()],
+        };
+        let access = Box::new(SourceAccessEdit {
+            login: Some(login.clone()),
+            ..SourceAccessEdit::default()
+        });
+        world.ok(PipelineAction::Edit {
+            name: name("shop"),
+            edit: PipelineEdit { access, ..PipelineEdit::default() },
+        });
         assert_eq!(world.get::<Pipeline>(key("shop")).access.logins, [login]);
     }
 }
@@ -281,17 +384,29 @@ fn edit_that_changes_only_a_login_or_its_host_key_is_stored() {
 #[test]
 fn event_of_a_login_with_a_token_names_its_address_and_secret_and_no_host_keys() {
     let (mut world, _) = World::with_fleet(0, FILE);
-    let login = GitLogin { address: "https://git.example/team".into(), secret: name("token"), user: None, host_keys: Vec::new() };
+    let login = GitLogin {
+        address: "https://git.example/team".into(),
+        secret: name("token"),
+        user: None,
+        host_keys: Vec::new(),
+    };
     let access = Box::new(SourceAccessEdit { login: Some(login), ..SourceAccessEdit::default() });
-    world.ok(PipelineAction::Edit { name: name("shop"), edit: PipelineEdit { access, ..PipelineEdit::default() } });
-    assert_eq!(world.story().last().unwrap(), "pipeline/shop pipeline.edited https://git.example/team with token");
+    world.ok(PipelineAction::Edit {
+        name: name("shop"),
+        edit: PipelineEdit { access, ..PipelineEdit::default() },
+    });
+    assert_eq!(
+        world.story().last().unwrap(),
+        "pipeline/shop pipeline.edited https://git.example/team with token"
+    );
 }
 
 #[test]
 fn changes_of_a_pipeline_announce_new_builds_lost_history_and_data_that_stays() {
     let (mut world, file) = World::with_fleet(0, FILE);
     world.ok(RepositoryAction::Create { name: name("code"), default_branch: "main".into() });
-    let edit = PipelineEdit { source: Some(Source::Hosted(name("code"))), ..PipelineEdit::default() };
+    let edit =
+        PipelineEdit { source: Some(Source::Hosted(name("code"))), ..PipelineEdit::default() };
     let (mut moved, host) = (world.clone(), PipelineAction::Edit { name: name("shop"), edit });
     assert_eq!(change(&mut moved, host.clone()), [Consequence::BranchesBuilt(name("shop"))]);
     assert_eq!(change(&mut moved, host), [], "it has that source already");
@@ -299,10 +414,16 @@ fn changes_of_a_pipeline_announce_new_builds_lost_history_and_data_that_stays() 
     let rename = PipelineAction::Rename { name: name("shop"), to: name("store") };
     world.release(1, &file);
     assert_eq!(change(&mut world.clone(), rename.clone()), []);
-    world.release(2, &PipelineFile::parse(&FILE.replace("[deploy", "data = [\"state\"]\n[deploy")).unwrap());
+    world.release(
+        2,
+        &PipelineFile::parse(&FILE.replace("[deploy", "data = [\"state\"]\n[deploy")).unwrap(),
+    );
     assert_eq!(change(&mut world.clone(), rename), [Consequence::DataStays(name("shop"))]);
     let announced = change(&mut world, PipelineAction::Remove { name: name("shop") });
-    assert_eq!(announced, [Consequence::HistoryDeleted(name("shop")), Consequence::DataStays(name("shop"))]);
+    assert_eq!(
+        announced,
+        [Consequence::HistoryDeleted(name("shop")), Consequence::DataStays(name("shop"))]
+    );
 }
 
 #[test]
@@ -313,12 +434,17 @@ fn removal_leaves_only_used_numbers_and_a_new_pipeline_of_the_name_inherits_noth
     assert_eq!(world.refused(create("shop", remote())), "cleaning_up");
     world.clean_up();
     world.report(0, None, Progress::Stopped, false);
-    world.ok(ArtifactAction::Delete { digests: expired_artifacts(&world.tables, world.now, 9).unwrap() });
+    world.ok(ArtifactAction::Delete {
+        digests: expired_artifacts(&world.tables, world.now, 9).unwrap(),
+    });
     world.ok(EnvironmentAction::Remove { name: name("production") });
     let before = World::with_fleet(2, FILE).0.tables.in_use();
     let left = world.tables.in_use();
     assert_eq!(&left - &before, [Table::ReleaseNumbers, Table::ArchiveEntries].into());
-    assert_eq!(&before - &left, [Table::Pipelines, Table::Environments, Table::EnvironmentMembers].into());
+    assert_eq!(
+        &before - &left,
+        [Table::Pipelines, Table::Environments, Table::EnvironmentMembers].into()
+    );
     world.ok(create("shop", remote()));
     assert_eq!(world.get::<Pipeline>(key("shop")).newest_release(), None);
     assert!(!world.tables.in_use().contains(&Table::ReleaseUses));
@@ -329,11 +455,20 @@ fn step_of_a_cleanup_deletes_one_kind_of_record_and_none_that_the_rest_names() {
     let (mut world, _) = rolled_back();
     world.ok(undeploy());
     world.ok(PipelineAction::Remove { name: name("shop") });
-    let order =
-        [Table::Builds, Table::Rollouts, Table::Releases, Table::ArtifactsByPipeline, Table::Observations, Table::Cleanups];
+    let order = [
+        Table::Builds,
+        Table::Rollouts,
+        Table::Releases,
+        Table::ArtifactsByPipeline,
+        Table::Observations,
+        Table::Cleanups,
+    ];
     for done in 0..=order.len() {
         let left = world.tables.in_use();
-        assert_eq!(Vec::from_iter(order.into_iter().filter(|table| left.contains(table))), order[done..]);
+        assert_eq!(
+            Vec::from_iter(order.into_iter().filter(|table| left.contains(table))),
+            order[done..]
+        );
         world.ok(ClusterAction::CleanUp { subject: Subject::Pipeline(name("shop")) });
     }
 }
@@ -344,11 +479,20 @@ fn names_that_are_given_up_together_each_wait_for_their_cleanup() {
     world.release(1, &file);
     world.ok(create("blog", remote()));
     let (git_ref, file) = ("HEAD".into(), Box::new(file));
-    world.ok(BuildAction::ImportArtifact { pipeline: name("blog"), commit: commit(2), git_ref, artifact: artifact(2), file });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("blog"),
+        commit: commit(2),
+        git_ref,
+        artifact: artifact(2),
+        file,
+    });
     for pipeline in ["shop", "blog"] {
         world.ok(PipelineAction::Remove { name: name(pipeline) });
     }
-    assert_eq!(["shop", "blog"].map(|pipeline| world.refused(create(pipeline, remote()))), ["cleaning_up"; 2]);
+    assert_eq!(
+        ["shop", "blog"].map(|pipeline| world.refused(create(pipeline, remote()))),
+        ["cleaning_up"; 2]
+    );
     world.clean_up();
     assert_eq!(world.tables.records::<Release>().count(), 0);
 }
@@ -359,7 +503,13 @@ fn artifact_that_another_pipeline_has_outlasts_a_removal() {
     world.release(1, &file);
     world.ok(create("blog", remote()));
     let (git_ref, file) = ("HEAD".into(), Box::new(file));
-    world.ok(BuildAction::ImportArtifact { pipeline: name("blog"), commit: commit(1), git_ref, artifact: artifact(1), file });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("blog"),
+        commit: commit(1),
+        git_ref,
+        artifact: artifact(1),
+        file,
+    });
     world.ok(PipelineAction::Remove { name: name("shop") });
     world.clean_up();
     assert_eq!(expired_artifacts(&world.tables, world.now, 9).unwrap(), []);
@@ -379,15 +529,34 @@ fn renamed_pipeline_takes_its_history_along_in_bounded_steps_and_no_id_is_given_
     assert_eq!(world.refused(PipelineAction::Remove { name: name("store") }), "cleaning_up");
     world.ok(create("blog", remote()));
     world.ok(ClusterAction::CleanUp { subject: Subject::Pipeline(name("shop")) });
-    assert_eq!(world.tables.records::<Build>().filter(|build| build.pipeline.as_str() == "shop").count(), 1);
+    assert_eq!(
+        world.tables.records::<Build>().filter(|build| build.pipeline.as_str() == "shop").count(),
+        1
+    );
     world.clean_up();
-    let releases = |world: &World| world.tables.records::<Release>().map(|kept| kept.id.clone()).collect::<Vec<_>>();
+    let releases = |world: &World| {
+        world.tables.records::<Release>().map(|kept| kept.id.clone()).collect::<Vec<_>>()
+    };
     let numbered = |pipeline: &str, first: usize| -> Vec<ReleaseId> {
         (first..first + count).map(|number| name(&format!("{pipeline}@{number}"))).collect()
     };
     assert_eq!(releases(&world), numbered("store", 1));
-    assert_eq!(world.tables.records::<Build>().filter_map(|build| build.release.clone()).collect::<Vec<_>>(), releases(&world));
-    assert_eq!(world.tables.records::<BuildByCommit>().filter(|built| built.pipeline.as_str() == "store").count(), count);
+    assert_eq!(
+        world
+            .tables
+            .records::<Build>()
+            .filter_map(|build| build.release.clone())
+            .collect::<Vec<_>>(),
+        releases(&world)
+    );
+    assert_eq!(
+        world
+            .tables
+            .records::<BuildByCommit>()
+            .filter(|built| built.pipeline.as_str() == "store")
+            .count(),
+        count
+    );
     assert!(world.rollouts().iter().all(|rollout| rollout.release.pipeline.as_str() == "store"));
     assert_eq!(uses(&world), before);
 
@@ -395,7 +564,10 @@ fn renamed_pipeline_takes_its_history_along_in_bounded_steps_and_no_id_is_given_
     world.clean_up();
     assert_eq!((releases(&world), uses(&world)), (numbered("shop", count + 1), before));
     let pipeline: Pipeline = world.get(key("shop"));
-    assert_eq!((pipeline.default_release, pipeline.newest_release()), (Some(2 * count as u64), releases(&world).pop()));
+    assert_eq!(
+        (pipeline.default_release, pipeline.newest_release()),
+        (Some(2 * count as u64), releases(&world).pop())
+    );
 }
 
 #[test]
@@ -406,7 +578,11 @@ fn renamed_pipeline_keeps_its_considered_refs_and_inherits_no_release_of_its_new
     world.clean_up();
     world.ok(create("blog", remote()));
     let pipelines = [(name("blog"), SkipReason::NoPipelineFile)].into();
-    world.ok(PipelineAction::SkipPush { git_ref: "refs/heads/main".into(), commit: Some(commit(2)), pipelines });
+    world.ok(PipelineAction::SkipPush {
+        git_ref: "refs/heads/main".into(),
+        commit: Some(commit(2)),
+        pipelines,
+    });
     world.ok(PipelineAction::Rename { name: name("blog"), to: name("shop") });
     let pipeline: Pipeline = world.get(key("shop"));
     assert_eq!((pipeline.newest_release(), pipeline.revision), (None, world.index));
@@ -417,9 +593,19 @@ fn renamed_pipeline_keeps_its_considered_refs_and_inherits_no_release_of_its_new
 fn renamed_pipeline_knows_the_newest_build_of_each_commit_that_is_no_repetition() {
     let (mut world, _) = World::with_fleet(0, FILE);
     let canceled = |world: &mut World, pipeline: &str, number: u8, cause: Cause| {
-        let (pipeline, git_ref, resources) = (name(pipeline), "refs/heads/main".into(), Resources::default());
-        let request = BuildAction::Request { pipeline, commit: commit(number), git_ref, cause, again: true, resources };
-        let Subject::Build(build) = world.ok(request).outcome.subject else { panic!("not a build") };
+        let (pipeline, git_ref, resources) =
+            (name(pipeline), "refs/heads/main".into(), Resources::default());
+        let request = BuildAction::Request {
+            pipeline,
+            commit: commit(number),
+            git_ref,
+            cause,
+            again: true,
+            resources,
+        };
+        let Subject::Build(build) = world.ok(request).outcome.subject else {
+            panic!("not a build")
+        };
         world.ok(BuildAction::Cancel { build, why: None });
         build
     };
@@ -427,10 +613,14 @@ fn renamed_pipeline_knows_the_newest_build_of_each_commit_that_is_no_repetition(
     let again = canceled(&mut world, "shop", 1, Cause::Manual);
     canceled(&mut world, "shop", 1, Cause::Schedule(None));
     canceled(&mut world, "shop", 2, Cause::Manual);
-    let renamed = world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") }).outcome.index;
+    let renamed =
+        world.ok(PipelineAction::Rename { name: name("shop"), to: name("store") }).outcome.index;
     let meanwhile = canceled(&mut world, "store", 2, Cause::Manual);
     world.clean_up();
-    assert_eq!(Vec::from_iter(world.tables.records::<BuildByCommit>().map(|newest| newest.build)), [again, meanwhile]);
+    assert_eq!(
+        Vec::from_iter(world.tables.records::<BuildByCommit>().map(|newest| newest.build)),
+        [again, meanwhile]
+    );
     assert!(world.tables.records::<Build>().all(|build| build.revision > renamed));
 }
 
@@ -440,15 +630,28 @@ fn repository_takes_refs_bundles_and_pipelines_to_its_new_name_and_goes_after_th
     let empty = world.tables.in_use();
     let host = || RepositoryAction::Create { name: name("code"), default_branch: "main".into() };
     world.ok(host());
-    assert_eq!(change(&mut world.clone(), RepositoryAction::Remove { name: name("code") }), [], "nothing was pushed");
-    let updates = vec![RefUpdate { name: "refs/heads/main".into(), old: None, new: Some(commit(1)), is_forced: false }];
+    assert_eq!(
+        change(&mut world.clone(), RepositoryAction::Remove { name: name("code") }),
+        [],
+        "nothing was pushed"
+    );
+    let updates = vec![RefUpdate {
+        name: "refs/heads/main".into(),
+        old: None,
+        new: Some(commit(1)),
+        is_forced: false,
+    }];
     let bundle = Some((artifact(1).digest, ByteSize(1)));
-    let published = world.ok(RepositoryAction::Push { repository: name("code"), updates, bundle }).changes;
+    let published =
+        world.ok(RepositoryAction::Push { repository: name("code"), updates, bundle }).changes;
     assert!(published.iter().any(|one| matches!(one, Change::Repository(_))));
     assert!(published.iter().any(|one| matches!(one, Change::Ref(_))));
     assert!(published.iter().any(|one| matches!(one, Change::Bundle(_))));
     world.ok(create("shop", Source::Hosted(name("code"))));
-    let branch = |branch: &str| RepositoryAction::SetDefaultBranch { name: name("code"), branch: branch.into() };
+    let branch = |branch: &str| RepositoryAction::SetDefaultBranch {
+        name: name("code"),
+        branch: branch.into(),
+    };
     assert_eq!(world.refused(branch("a b")), "invalid");
     world.ok(branch("trunk"));
 
@@ -458,7 +661,13 @@ fn repository_takes_refs_bundles_and_pipelines_to_its_new_name_and_goes_after_th
     assert_eq!(blockers(&mut busy, rename.clone()), [Blocker::Builds(name("shop"))]);
     assert_eq!(change(&mut world, rename), [Consequence::SourceFollows(name("shop"))]);
     assert_eq!(world.get::<Repository>(key("site")).default_branch, "trunk");
-    assert_eq!([world.get::<Repository>(key("site")).revision, world.get::<Pipeline>(key("shop")).revision], [world.index; 2]);
+    assert_eq!(
+        [
+            world.get::<Repository>(key("site")).revision,
+            world.get::<Pipeline>(key("shop")).revision
+        ],
+        [world.index; 2]
+    );
     assert_eq!(world.get::<Ref>(key("site").then("refs/heads/main")).commit, commit(1));
     assert_eq!(world.get::<Bundle>(key("site").then(0_u64)).digest, artifact(1).digest);
     assert_eq!(world.refused(host()), "cleaning_up");

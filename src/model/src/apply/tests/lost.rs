@@ -1,4 +1,5 @@
-//! Targets that are lost, removed, or at an address that another one has: what gateways may route to.
+//! Targets that are lost, removed, or at an address that another one has: what gateways may route
+//! to.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +8,8 @@ use crate::{
     cluster::Cluster,
     command::*,
     fleet::{
-        ObservedTargets, PortLeases, PortRange, RegisteredGateway, Target, TargetByAddress, TargetByName, TargetInfo, connected,
-        lost,
+        ObservedTargets, PortLeases, PortRange, RegisteredGateway, Target, TargetByAddress,
+        TargetByName, TargetInfo, connected, lost,
         observation::{InstanceObserved, InstanceState, Observation, Progress, Report},
     },
     ids::{GatewayId, ReleaseId},
@@ -71,7 +72,11 @@ fn lost_target_leaves_the_routes_until_it_connects_again() {
     world.connect(1, &set([0, 1]));
     assert_eq!(routed(&world), ["web-0", "web-1", "web-2"], "it may be back in a moment");
     world.ok(FleetAction::DeclareLost { targets: set([1, 2, 77]) });
-    assert_eq!(lost(&world.tables).unwrap(), set([2]), "a connected one is not lost, nor is one that does not exist");
+    assert_eq!(
+        lost(&world.tables).unwrap(),
+        set([2]),
+        "a connected one is not lost, nor is one that does not exist"
+    );
     assert_eq!(routed(&world), ["web-0", "web-1"]);
     world.connect(2, &set([2]));
     assert_eq!((lost(&world.tables).unwrap(), routed(&world).len()), (set([]), 3));
@@ -82,18 +87,31 @@ fn routes_stay_when_every_target_of_a_service_is_lost() {
     let (mut world, _) = serving();
     world.connect(1, &set([]));
     world.ok(FleetAction::DeclareLost { targets: set(0..3) });
-    assert_eq!(routed(&world).len(), 3, "silence of all of them says nothing about their instances");
+    assert_eq!(
+        routed(&world).len(),
+        3,
+        "silence of all of them says nothing about their instances"
+    );
 }
 
 #[test]
 fn join_is_refused_at_an_address_whose_ports_another_target_has() {
     let (mut world, _) = serving();
-    let at = |first, last| TargetInfo { address: info(2).address, ports: PortRange { first, last }, ..info(9) };
+    let at = |first, last| TargetInfo {
+        address: info(2).address,
+        ports: PortRange { first, last },
+        ..info(9)
+    };
     assert_eq!(world.refused(FleetAction::Join { info: at(20_050, 20_200) }), "address_in_use");
     world.ok(FleetAction::Join { info: at(20_100, 20_200) });
     // The target itself may say something new of itself.
     world.ok(FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..info(2) } });
-    assert_eq!(world.refused(FleetAction::Join { info: TargetInfo { address: info(0).address, ..info(2) } }), "address_in_use");
+    assert_eq!(
+        world.refused(FleetAction::Join {
+            info: TargetInfo { address: info(0).address, ..info(2) }
+        }),
+        "address_in_use"
+    );
     world.connect(1, &set([0, 1]));
     world.ok(FleetAction::DeclareLost { targets: set([2]) });
     world.ok(FleetAction::Join { info: TargetInfo { address: info(2).address, ..info(10) } });
@@ -111,13 +129,23 @@ fn removed_target_leaves_nothing_behind() {
     assert_eq!(world.refused(remove()), "not_found");
     assert_eq!((targets(&world), world.members()), (2, set([0, 1])));
     assert_eq!(lost(&world.tables).unwrap(), set([]));
-    assert!(world.tables.scan::<PortLeases>(&Scan::all(), 9).unwrap().iter().all(|leases| leases.pair(2).is_none()));
+    assert!(
+        world
+            .tables
+            .scan::<PortLeases>(&Scan::all(), 9)
+            .unwrap()
+            .iter()
+            .all(|leases| leases.pair(2).is_none())
+    );
     let names: Vec<TargetByName> = world.tables.scan(&Scan::all(), 9).unwrap();
     let addresses: Vec<TargetByAddress> = world.tables.scan(&Scan::all(), 9).unwrap();
     let observations: Vec<Observation> = world.tables.scan(&Scan::all(), 9).unwrap();
     let observed: Vec<ObservedTargets> = world.tables.scan(&Scan::all(), 9).unwrap();
     assert!(observed.iter().all(|observed| observed.releases.get(2).is_none()));
-    assert_eq!((names.len(), addresses.len(), observations.len(), routed(&world).len()), (2, 2, 2, 2));
+    assert_eq!(
+        (names.len(), addresses.len(), observations.len(), routed(&world).len()),
+        (2, 2, 2, 2)
+    );
     // What its agent still reports is left out, and the others' reports count.
     world.report(2, Some(&release), Progress::Healthy, true);
     assert_eq!(world.tables.scan::<Observation>(&Scan::all(), 9).unwrap().len(), 2);
@@ -153,7 +181,11 @@ fn target_is_not_removed_while_its_agent_is_connected() {
     let (mut world, _) = serving();
     let remove = || FleetAction::Remove { name: name("web-1") };
     world.ok(FleetAction::Cordon { name: name("web-1"), why: "sold".into() });
-    assert_eq!(world.refused(remove()), "agent_connected", "its agent would join again at once as a new target");
+    assert_eq!(
+        world.refused(remove()),
+        "agent_connected",
+        "its agent would join again at once as a new target"
+    );
     world.connect(1, &set([0, 2]));
     world.ok(remove());
     assert_eq!(routed(&world), ["web-0", "web-2"]);
@@ -173,13 +205,21 @@ fn lost_target_is_refused_at_an_address_that_another_took() {
     assert_eq!(routed(&world).len(), 2, "a report that was on its way counts no more");
     assert_eq!(world.refused(FleetAction::Join { info: info(2) }), "address_in_use");
     world.connect(1, &set([1, 2, 3]));
-    assert_eq!(connected(&world.tables).unwrap(), set([1, 3]), "a server that did not know of it yet lets nobody in");
+    assert_eq!(
+        connected(&world.tables).unwrap(),
+        set([1, 3]),
+        "a server that did not know of it yet lets nobody in"
+    );
     assert_eq!(lost(&world.tables).unwrap(), set([0, 2]));
 
     world.connect(1, &set([1]));
     world.ok(FleetAction::DeclareLost { targets: set([3]) });
     world.ok(FleetAction::Join { info: info(2) });
-    assert_eq!(world.refused(FleetAction::Join { info: heir() }), "address_in_use", "whoever joined last has it");
+    assert_eq!(
+        world.refused(FleetAction::Join { info: heir() }),
+        "address_in_use",
+        "whoever joined last has it"
+    );
     world.connect(1, &set([1, 2]));
     assert_eq!(lost(&world.tables).unwrap(), set([0, 3]));
 }
@@ -195,8 +235,17 @@ fn target_that_just_disconnected_is_not_removed_unless_it_is_cordoned() {
 fn forgotten_gateway_leaves_another_of_its_name_registered() {
     let mut world = World::new();
     for id in ["5e", "6f"] {
-        world.ok(FleetAction::RegisterGateway { id: GatewayId(id.into()), name: "edge".into(), serves: ServedServices::All });
+        world.ok(FleetAction::RegisterGateway {
+            id: GatewayId(id.into()),
+            name: "edge".into(),
+            serves: ServedServices::All,
+        });
     }
     world.ok(FleetAction::ForgetGateways { gateways: vec![GatewayId("6f".into())] });
-    assert_eq!(Vec::from_iter(world.tables.records::<RegisteredGateway>().map(|gateway| gateway.id.0.as_str())), ["5e"]);
+    assert_eq!(
+        Vec::from_iter(
+            world.tables.records::<RegisteredGateway>().map(|gateway| gateway.id.0.as_str())
+        ),
+        ["5e"]
+    );
 }

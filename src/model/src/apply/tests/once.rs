@@ -41,7 +41,8 @@ fn assign(build: BuildId, runner: &str) -> BuildAction {
     BuildAction::Assign { build, runner: name(runner) }
 }
 
-/// Two queued builds that may run at once, and the runner `vm`, which joined for one build with the token 1 and the key 10.
+/// Two queued builds that may run at once, and the runner `vm`, which joined for one build with the
+/// token 1 and the key 10.
 fn joined() -> (World, PipelineFile, [BuildId; 2]) {
     let (mut world, file) = World::with_fleet(0, FILE);
     let pipeline = Pipeline { concurrency: 9, supersede: false, ..world.get(key("shop")) };
@@ -81,7 +82,12 @@ fn runner_for_one_build_gets_no_second_whatever_it_registers() {
 
 #[test]
 fn runner_for_one_build_is_revoked_and_removed_however_its_attempt_ends() {
-    let failure = BuildFailure { phase: Phase::Package, reason: "exit 1".into(), hint: String::new(), output: String::new() };
+    let failure = BuildFailure {
+        phase: Phase::Package,
+        reason: "exit 1".into(),
+        hint: String::new(),
+        output: String::new(),
+    };
     let (failed, timed_out) = (AttemptEnd::Failed(failure.clone()), AttemptEnd::TimedOut(failure));
     for end in [AttemptEnd::Succeeded, failed, timed_out, lost(), AttemptEnd::Canceled] {
         let (mut world, file, [build, _]) = joined();
@@ -95,9 +101,13 @@ fn runner_for_one_build_is_revoked_and_removed_however_its_attempt_ends() {
         }
         assert!(!world.get::<Token>(key(id(10).0)).is_revoked, "it has its log to upload");
         world.ok(match end {
-            AttemptEnd::Succeeded => {
-                BuildAction::Succeed { build, attempt: 1, artifact: artifact(1), file: Box::new(file), log: None }
-            }
+            AttemptEnd::Succeeded => BuildAction::Succeed {
+                build,
+                attempt: 1,
+                artifact: artifact(1),
+                file: Box::new(file),
+                log: None,
+            },
             end => BuildAction::EndAttempt { build, attempt: 1, end, log: None },
         });
         assert_gone(&mut world);
@@ -127,11 +137,17 @@ fn launcher_takes_no_build_and_asks_for_one_machine_for_each() {
     let (mut world, _, [first, second]) = joined();
     world.ok(register("host", true));
     assert_eq!(world.refused(assign(first, "host")), "invalid");
-    let advice = |world: &World, connected: &[&str]| Vec::from_iter(advise_pools(&input(world, connected)).into_values());
+    let advice = |world: &World, connected: &[&str]| {
+        Vec::from_iter(advise_pools(&input(world, connected)).into_values())
+    };
     assert_eq!(advice(&world, &["host"]), [PoolAdvice::Grow(2)]);
     assert_eq!(advice(&world, &["host", "vm"]), [PoolAdvice::Grow(2)]);
     world.ok(assign(first, "vm"));
-    assert_eq!(advice(&world, &["host", "vm"]), [PoolAdvice::Grow(2)], "a used machine is no capacity");
+    assert_eq!(
+        advice(&world, &["host", "vm"]),
+        [PoolAdvice::Grow(2)],
+        "a used machine is no capacity"
+    );
     world.ok(BuildAction::Cancel { build: second, why: None });
     assert_eq!(advice(&world, &["host", "vm"]), [PoolAdvice::Stay]);
 }

@@ -1,4 +1,5 @@
-//! Between a rollout's start and its first wave: the plan that the leader makes, what it is held to, and who waits meanwhile.
+//! Between a rollout's start and its first wave: the plan that the leader makes, what it is held
+//! to, and who waits meanwhile.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +18,16 @@ use crate::{
     command::*,
     digest::Digest,
     event::Subject,
-    fleet::{EnvironmentEdit, ObservedSets, TARGET_GRACE, Target, TargetInfo, observation::Progress},
+    fleet::{
+        EnvironmentEdit, ObservedSets, TARGET_GRACE, Target, TargetInfo, observation::Progress,
+    },
     ids::{ReleaseId, RolloutId},
     pipeline_file::{PipelineFile, WAVES_MAX},
     rejection::Rejection,
     release::Artifact,
     rollout::{
-        BlockReason, DeploymentByPipeline, EndReason, OpenRollout, Purpose, Rollout, RolloutState, Verdict, WaitReason,
+        BlockReason, DeploymentByPipeline, EndReason, OpenRollout, Purpose, Rollout, RolloutState,
+        Verdict, WaitReason,
         assignment::desired,
         decide::{Conditions, awaits_members},
         plan::{Plan, Timing},
@@ -36,9 +40,21 @@ use crate::{
 const PRODUCTION: &str = "production";
 
 /// Starts a rollout without planning it.
-fn start(world: &mut World, release: &ReleaseId, purpose: Purpose, if_plan: Option<Digest>) -> RolloutId {
+fn start(
+    world: &mut World,
+    release: &ReleaseId,
+    purpose: Purpose,
+    if_plan: Option<Digest>,
+) -> RolloutId {
     let (environment, release) = (name(PRODUCTION), release.clone());
-    let applied = world.ok(RolloutAction::Create { environment, release, purpose, why: None, if_plan, force: false });
+    let applied = world.ok(RolloutAction::Create {
+        environment,
+        release,
+        purpose,
+        why: None,
+        if_plan,
+        force: false,
+    });
     let Subject::Rollout(id) = applied.outcome.subject else { panic!("not a rollout") };
     id
 }
@@ -87,7 +103,11 @@ fn deploy_is_not_planned_while_agents_return_to_a_new_leader() {
 fn deploy_with_if_plan_is_canceled_when_the_plan_changed() {
     let (mut world, file) = World::with_fleet(6, FILE);
     let release = world.release(1, &file);
-    let shown = |world: &World| planned(&world.tables, &name(PRODUCTION), &release, Purpose::Deploy).unwrap().digest(&release);
+    let shown = |world: &World| {
+        planned(&world.tables, &name(PRODUCTION), &release, Purpose::Deploy)
+            .unwrap()
+            .digest(&release)
+    };
     let unknown = |environment: &str, release: &str| RolloutAction::Create {
         environment: name(environment),
         release: name(release),
@@ -102,7 +122,10 @@ fn deploy_with_if_plan_is_canceled_when_the_plan_changed() {
     world.ok(FleetAction::Cordon { name: name("web-0"), why: "disk".into() });
     let other = start(&mut world, &release, Purpose::Deploy, Some(before));
     world.begin(other);
-    assert_eq!((world.rollout(other).state, refused_for(&world, other)), (RolloutState::Canceled, "plan_changed"));
+    assert_eq!(
+        (world.rollout(other).state, refused_for(&world, other)),
+        (RolloutState::Canceled, "plan_changed")
+    );
     let same = shown(&world);
     let same = start(&mut world, &release, Purpose::Deploy, Some(same));
     world.begin(same);
@@ -116,7 +139,11 @@ fn deploy_with_if_plan_is_canceled_when_the_plan_changed() {
 fn deploy_with_if_plan_begins_after_a_rollout_was_created_elsewhere() {
     let (mut world, file) = World::with_fleet(20, FILE);
     let release = world.release(1, &file);
-    world.ok(EnvironmentAction::Create { name: name("staging"), selector: Default::default(), policy: Default::default() });
+    world.ok(EnvironmentAction::Create {
+        name: name("staging"),
+        selector: Default::default(),
+        policy: Default::default(),
+    });
     let shown = plan_digest(&plan_of(&world, &release), None, &release);
     world.ok(RolloutAction::Create {
         environment: name("staging"),
@@ -128,7 +155,12 @@ fn deploy_with_if_plan_begins_after_a_rollout_was_created_elsewhere() {
     });
     let id = start(&mut world, &release, Purpose::Deploy, Some(shown));
     world.begin(id);
-    assert_eq!(world.rollout(id).state, RolloutState::Deploying, "{:?}", world.rollout(id).end_reason);
+    assert_eq!(
+        world.rollout(id).state,
+        RolloutState::Deploying,
+        "{:?}",
+        world.rollout(id).end_reason
+    );
 }
 
 #[test]
@@ -148,24 +180,39 @@ fn plan_of(world: &World, release: &ReleaseId) -> Plan {
 
 /// A pipeline file by which one zone is changed in place at a time, and one region after the other.
 fn guarded() -> PipelineFile {
-    let text = FILE.replace("command = [\"bin/web\"]", "command = [\"bin/web\"]\nstart = \"in-place\"");
-    PipelineFile::parse(&format!("{text}spread = \"zone\"\norder = \"region\"\nmax_unavailable = \"40%\"\n")).unwrap()
+    let text =
+        FILE.replace("command = [\"bin/web\"]", "command = [\"bin/web\"]\nstart = \"in-place\"");
+    PipelineFile::parse(&format!(
+        "{text}spread = \"zone\"\norder = \"region\"\nmax_unavailable = \"40%\"\n"
+    ))
+    .unwrap()
 }
 
 #[test]
 fn only_a_deploy_whose_file_asks_for_it_goes_region_by_region() {
     let (mut world, file) = World::with_fleet(1, FILE);
     let (by_region, plain) = (world.deployed(1, &guarded()), world.deployed(2, &file));
-    let region =
-        |release, purpose| planned(&world.tables, &name(PRODUCTION), release, purpose).unwrap().plan.waves.remove(0).region;
+    let region = |release, purpose| {
+        planned(&world.tables, &name(PRODUCTION), release, purpose)
+            .unwrap()
+            .plan
+            .waves
+            .remove(0)
+            .region
+    };
     assert_eq!(region(&by_region, Purpose::Deploy).as_deref(), Some("eu"));
-    assert_eq!([region(&by_region, Purpose::Rollback), region(&plain, Purpose::Deploy)], [None, None]);
+    assert_eq!(
+        [region(&by_region, Purpose::Rollback), region(&plain, Purpose::Deploy)],
+        [None, None]
+    );
 }
 
 #[test]
 fn rollout_is_in_place_if_its_release_or_the_stable_one_starts_so() {
     let (beside, in_place) = (PipelineFile::parse(FILE).unwrap(), guarded());
-    for (stable, next, expected) in [(&beside, &beside, false), (&beside, &in_place, true), (&in_place, &beside, true)] {
+    for (stable, next, expected) in
+        [(&beside, &beside, false), (&beside, &in_place, true), (&in_place, &beside, true)]
+    {
         let (mut world, _) = World::with_fleet(1, FILE);
         world.deployed(1, stable);
         let release = world.release(2, next);
@@ -194,7 +241,9 @@ fn rollout_begins_only_by_a_plan_that_still_fits_its_targets() {
     let plan = world.plan(id);
     world.ok(FleetAction::Join { info: labeled(6, "web") });
     world.ok(FleetAction::Uncordon { name: name("web-1") });
-    world.ok(FleetAction::Join { info: TargetInfo { agent_version: "1".into(), ..labeled(4, "web") } });
+    world.ok(FleetAction::Join {
+        info: TargetInfo { agent_version: "1".into(), ..labeled(4, "web") },
+    });
     world.ok(EnvironmentAction::Unfreeze { name: name(PRODUCTION) });
     world.ok(plan);
     assert_eq!(world.rollout(id).plan.targets(), set(2..6), "the others follow");
@@ -205,11 +254,23 @@ fn of_two_environments_that_share_a_target_and_were_both_planned_only_the_first_
     let (mut world, file) = selected(2);
     let release = world.release(1, &file);
     let (staging, selector) = (name("staging"), [("role".into(), "web".into())].into());
-    world.ok(EnvironmentAction::Create { name: name("staging"), selector, policy: Default::default() });
+    world.ok(EnvironmentAction::Create {
+        name: name("staging"),
+        selector,
+        policy: Default::default(),
+    });
     let first = start(&mut world, &release, Purpose::Deploy, None);
-    let create =
-        RolloutAction::Create { environment: staging, release, purpose: Purpose::Deploy, why: None, if_plan: None, force: false };
-    let Subject::Rollout(second) = world.ok(create).outcome.subject else { panic!("not a rollout") };
+    let create = RolloutAction::Create {
+        environment: staging,
+        release,
+        purpose: Purpose::Deploy,
+        why: None,
+        if_plan: None,
+        force: false,
+    };
+    let Subject::Rollout(second) = world.ok(create).outcome.subject else {
+        panic!("not a rollout")
+    };
     let [of_first, of_second] = [first, second].map(|id| world.plan(id));
     world.ok(of_first);
     assert_eq!(world.refused(of_second), "plan_outdated");
@@ -217,8 +278,8 @@ fn of_two_environments_that_share_a_target_and_were_both_planned_only_the_first_
     assert_eq!(refused_for(&world, second), "shared_target");
 }
 
-/// Lets the leader carry out a rollout whose targets are healthy at once. Checks that each step stops targets of one zone, and no more than
-/// allowed.
+/// Lets the leader carry out a rollout whose targets are healthy at once. Checks that each step
+/// stops targets of one zone, and no more than allowed.
 fn carry_out(world: &mut World, id: RolloutId) {
     while !world.rollout(id).state.is_end() {
         assert!(world.index < 5000, "the rollout does not get there");
@@ -231,8 +292,13 @@ fn carry_out(world: &mut World, id: RolloutId) {
         let stopped = &targets & serving;
         let infos = stopped.iter().map(|target| world.get::<Target>(key(target)).info);
         let zones: BTreeSet<_> = infos.map(|info| (info.region, info.zone)).collect();
-        assert!(stopped.len() <= u64::from(plan.max_unavailable) && zones.len() <= 1, "{stopped:?} in {zones:?}");
-        targets.iter().for_each(|target| world.report(target, Some(&head.release), Progress::Healthy, true));
+        assert!(
+            stopped.len() <= u64::from(plan.max_unavailable) && zones.len() <= 1,
+            "{stopped:?} in {zones:?}"
+        );
+        targets
+            .iter()
+            .for_each(|target| world.report(target, Some(&head.release), Progress::Healthy, true));
     }
     assert_eq!(world.rollout(id).state, RolloutState::Deployed);
 }
@@ -287,8 +353,15 @@ fn plan_that_the_file_does_not_allow_is_refused_whoever_proposes_it() {
     let (mut world, file) = World::with_fleet(6, FILE);
     let release = world.release(1, &file);
     let id = start(&mut world, &release, Purpose::Deploy, None);
-    let RolloutAction::Start { plan, basis, secret, .. } = world.plan(id) else { panic!("no plan") };
-    let begin = |plan: Plan| RolloutAction::Start { rollout: id, plan: Box::new(plan), basis: basis.clone(), secret };
+    let RolloutAction::Start { plan, basis, secret, .. } = world.plan(id) else {
+        panic!("no plan")
+    };
+    let begin = |plan: Plan| RolloutAction::Start {
+        rollout: id,
+        plan: Box::new(plan),
+        basis: basis.clone(),
+        secret,
+    };
     let with = |change: fn(&mut Plan)| {
         let mut changed = (*plan).clone();
         change(&mut changed);
@@ -296,7 +369,11 @@ fn plan_that_the_file_does_not_allow_is_refused_whoever_proposes_it() {
     };
     assert_eq!(world.refused(with(|plan| plan.max_unavailable = 6)), "invalid");
     assert_eq!(world.refused(with(|plan| plan.waves[0].max_failures = 1)), "invalid");
-    assert_eq!(world.refused(with(|plan| drop(plan.waves.remove(0)))), "invalid", "everybody at once");
+    assert_eq!(
+        world.refused(with(|plan| drop(plan.waves.remove(0)))),
+        "invalid",
+        "everybody at once"
+    );
     let stranger = with(|plan| {
         plan.waves[2].targets.insert(77);
     });
@@ -311,8 +388,14 @@ fn rollout_that_cannot_be_planned_ends_with_the_reason() {
     let id = start(&mut world, &release, Purpose::Deploy, None);
     world.ok(FleetAction::Cordon { name: name("web-0"), why: "disk".into() });
     world.begin(id);
-    assert_eq!((world.rollout(id).state, refused_for(&world, id)), (RolloutState::Canceled, "no_targets"));
-    let refuse = |rollout| RolloutAction::Reject { rollout, rejection: Box::new(Rejection::IdempotencyKeyReused) };
+    assert_eq!(
+        (world.rollout(id).state, refused_for(&world, id)),
+        (RolloutState::Canceled, "no_targets")
+    );
+    let refuse = |rollout| RolloutAction::Reject {
+        rollout,
+        rejection: Box::new(Rejection::IdempotencyKeyReused),
+    };
     assert_eq!(world.refused(refuse(id)), "illegal_transition");
     world.ok(FleetAction::Uncordon { name: name("web-0") });
     let begun = world.start(&release, Purpose::Deploy).unwrap();
@@ -338,11 +421,18 @@ fn rollback_holds_up_the_rollout_at_work_until_it_takes_its_place() {
     assert_eq!(world.rollout(canceled).state, RolloutState::Canceled);
     world.ok(change);
     let back = start(&mut world, &stable, Purpose::Rollback, None);
-    assert_eq!(world.rollout(later).state, RolloutState::Preempted, "it waited before the rollback was asked for");
+    assert_eq!(
+        world.rollout(later).state,
+        RolloutState::Preempted,
+        "it waited before the rollback was asked for"
+    );
     assert!(world.rollout(forward).state.is_forward());
     assert_eq!(OpenRollout::all(&world.tables).unwrap(), [forward, back]);
     world.begin(back);
-    assert_eq!((world.rollout(forward).state, world.deployment().rollout), (RolloutState::Preempted, Some(back)));
+    assert_eq!(
+        (world.rollout(forward).state, world.deployment().rollout),
+        (RolloutState::Preempted, Some(back))
+    );
     assert_eq!(world.deployment().quarantined.len(), 1);
 }
 
@@ -350,22 +440,34 @@ fn rollback_holds_up_the_rollout_at_work_until_it_takes_its_place() {
 fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_release() {
     let (mut world, file) = World::with_fleet(2, FILE);
     let first = world.deployed(1, &file);
-    let wider = PipelineFile::parse(&FILE.replace("{ http = \"auto\" }", "{ http = \"auto\", admin = \"auto\" }")).unwrap();
+    let wider = PipelineFile::parse(
+        &FILE.replace("{ http = \"auto\" }", "{ http = \"auto\", admin = \"auto\" }"),
+    )
+    .unwrap();
     let second = world.release(2, &wider);
     let id = world.start(&second, Purpose::Deploy).unwrap();
     let (canary, all, none) = (world.wave_targets(id).min().unwrap(), set(0..2), set([]));
     let other = 1 - canary;
     use_up_ports(&mut world, canary);
-    let change = |target| RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) };
+    let change = |target| RolloutAction::AssignTargets {
+        rollout: id,
+        targets: set([target]),
+        left_out: set([]),
+    };
     assert_eq!(world.refused(change(canary)), "no_free_ports");
     let next = decide(&world, id, &all, &none, 0).action.unwrap();
-    let left_out = RolloutAction::AssignTargets { rollout: id, targets: set([]), left_out: set([canary]) };
+    let left_out =
+        RolloutAction::AssignTargets { rollout: id, targets: set([]), left_out: set([canary]) };
     assert_eq!(next, left_out);
     world.ok(left_out);
     assert!(decide(&world, id, &all, &none, 0).waits_for.is_some_and(|waits| waits.needs_person()));
     // Its convergence, and its bakes at 5 % and at 25 % of the traffic.
     for _ in 0..3 {
-        world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("it has no ports".into()) });
+        world.ok(RolloutAction::Promote {
+            rollout: id,
+            force: true,
+            why: Some("it has no ports".into()),
+        });
     }
     world.ok(change(other));
     world.report(other, Some(&second), Progress::Healthy, true);
@@ -375,7 +477,10 @@ fn target_whose_ports_were_taken_since_the_plan_is_left_out_and_keeps_its_releas
     assert_eq!((world.assigned(canary), world.assigned(other)), (Some(first), Some(second)));
     let desired = desired(&world.tables, &world.get(key(canary)), 1).unwrap();
     let services = desired.deployments.values().flat_map(|release| release.services.values());
-    assert!(services.flat_map(|service| service.ports.values()).all(|pair| pair.len() == 2), "it has ports for what it runs");
+    assert!(
+        services.flat_map(|service| service.ports.values()).all(|pair| pair.len() == 2),
+        "it has ports for what it runs"
+    );
 }
 
 #[test]
@@ -389,7 +494,8 @@ fn pipeline_lists_an_environment_while_its_first_rollout_there_waits() {
 
 #[test]
 fn first_deploy_has_time_to_deliver_to_its_whole_wave_and_a_later_one_to_a_batch() {
-    let text = FILE.replace("waves = [1, \"50%\", \"100%\"]", "strategy = \"rolling\"\nmax_unavailable = 2");
+    let text = FILE
+        .replace("waves = [1, \"50%\", \"100%\"]", "strategy = \"rolling\"\nmax_unavailable = 2");
     let (mut world, file) = World::with_fleet(20, &text);
     let without_delivery = Timing::of(&file, &file.deploy_to(&name(PRODUCTION))).batch_deadline;
     for (commit, at_once) in [(1, 20), (2, 2)] {
@@ -401,7 +507,10 @@ fn first_deploy_has_time_to_deliver_to_its_whole_wave_and_a_later_one_to_a_batch
         let action = decide(&world, id, &set(0..20), &set([]), 0).action.unwrap();
         let RolloutAction::AssignTargets { targets, .. } = action else { panic!("{action:?}") };
         assert_eq!(targets.len(), at_once);
-        assert_eq!(world.rollout(id).settings.batch_deadline, Millis(without_delivery.0 + at_once * 1000));
+        assert_eq!(
+            world.rollout(id).settings.batch_deadline,
+            Millis(without_delivery.0 + at_once * 1000)
+        );
         if commit == 1 {
             world.complete(id);
         }
@@ -411,10 +520,17 @@ fn first_deploy_has_time_to_deliver_to_its_whole_wave_and_a_later_one_to_a_batch
 #[test]
 fn file_with_the_most_waves_gets_the_first_wave_of_the_policy_too() {
     let counts: Vec<String> = (2..=WAVES_MAX).map(|count| count.to_string()).collect();
-    let (mut world, file) = World::with_fleet(WAVES_MAX as u32 + 1, &FILE.replace("1, \"50%\"", &counts.join(", ")));
-    let edit = EnvironmentEdit { max_first_wave: Some(Amount::Count(1)), ..EnvironmentEdit::default() };
+    let (mut world, file) =
+        World::with_fleet(WAVES_MAX as u32 + 1, &FILE.replace("1, \"50%\"", &counts.join(", ")));
+    let edit =
+        EnvironmentEdit { max_first_wave: Some(Amount::Count(1)), ..EnvironmentEdit::default() };
     world.ok(EnvironmentAction::Edit { name: name(PRODUCTION), edit });
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
-    assert_eq!(world.rollout(id).plan.sizes(), [1; WAVES_MAX + 1], "{:?}", world.rollout(id).end_reason);
+    assert_eq!(
+        world.rollout(id).plan.sizes(),
+        [1; WAVES_MAX + 1],
+        "{:?}",
+        world.rollout(id).end_reason
+    );
 }

@@ -1,4 +1,5 @@
-//! What the reports of targets add up to in a rollout: its counts, and the evidence of its failures.
+//! What the reports of targets add up to in a rollout: its counts, and the evidence of its
+//! failures.
 
 use crate::{
     apply::{
@@ -49,7 +50,12 @@ fn fail(world: &mut World, target: u32, reason: &str) {
 
 /// The failures that the rollout keeps: target, whether it was going back, and reason.
 fn kept(world: &World, id: RolloutId) -> Vec<(u32, bool, String)> {
-    world.rollout(id).failures.into_iter().map(|kept| (kept.target, kept.reverting, kept.failure.reason)).collect()
+    world
+        .rollout(id)
+        .failures
+        .into_iter()
+        .map(|kept| (kept.target, kept.reverting, kept.failure.reason))
+        .collect()
 }
 
 #[test]
@@ -67,8 +73,17 @@ fn counts_follow_targets_from_set_to_set() {
     let stable = world.rollout(id).head.stable;
     (0..2).for_each(|target| world.report(target, stable.as_ref(), Progress::Healthy, true));
     world.report(1, stable.as_ref(), Progress::Unhealthy, false);
-    let reverted = RolloutCounts { reverted: 3, changed_reverted: 3, healthy_reverted: 1, failed_reverted: 2, ..changed };
-    assert_eq!(world.rollout(id).counts, RolloutCounts { healthy: 1, failed: 2, restored: 1, ..reverted });
+    let reverted = RolloutCounts {
+        reverted: 3,
+        changed_reverted: 3,
+        healthy_reverted: 1,
+        failed_reverted: 2,
+        ..changed
+    };
+    assert_eq!(
+        world.rollout(id).counts,
+        RolloutCounts { healthy: 1, failed: 2, restored: 1, ..reverted }
+    );
 }
 
 #[test]
@@ -108,14 +123,18 @@ fn failures_beyond_those_that_are_kept_still_count() {
 
 #[test]
 fn failing_verdict_names_the_first_failure_that_counts() {
-    let (mut world, file) = World::with_fleet(4, &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"));
+    let (mut world, file) =
+        World::with_fleet(4, &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"));
     let stable = world.deployed(1, &file);
     world.report(0, Some(&stable), Progress::Unhealthy, false);
     let release = world.release(2, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
     let cause = |world: &World| match decide(world, id, &set(0..4), &set([]), 1).action {
-        Some(RolloutAction::RecordVerdict { evidence: Evidence::TooManyFailures { cause, .. }, .. }) => cause,
+        Some(RolloutAction::RecordVerdict {
+            evidence: Evidence::TooManyFailures { cause, .. },
+            ..
+        }) => cause,
         other => panic!("{other:?}"),
     };
     fail(&mut world, 0, "it was down before");

@@ -10,19 +10,29 @@ use crate::{
     apply::testing::*,
     command::{EnvironmentAction, FleetAction},
     fleet::observation::{AssignedBy, Progress},
-    rollout::{BlockReason, Purpose, RestartState, RolloutState, restart_steps::next, stragglers::Pace},
+    rollout::{
+        BlockReason, Purpose, RestartState, RolloutState, restart_steps::next, stragglers::Pace,
+    },
     units::Millis,
 };
 
 fn restart(target: Option<&str>) -> EnvironmentAction {
-    EnvironmentAction::Restart { name: name("production"), pipeline: name("shop"), target: target.map(name), why: None }
+    EnvironmentAction::Restart {
+        name: name("production"),
+        pipeline: name("shop"),
+        target: target.map(name),
+        why: None,
+    }
 }
 
-/// Four targets in two zones that run in place. Their stable release allows `max_unavailable` of one zone to stop.
+/// Four targets in two zones that run in place. Their stable release allows `max_unavailable` of
+/// one zone to stop.
 fn running(max_unavailable: impl std::fmt::Display) -> World {
     let (mut world, file) = World::with_fleet(4, FILE);
     world.deployed(1, &file);
-    let file = in_place(&format!("strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = {max_unavailable}\n"));
+    let file = in_place(&format!(
+        "strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = {max_unavailable}\n"
+    ));
     let mut deployment = world.deployment();
     deployment.stable = Some(world.release(2, &file));
     world.put(&deployment);
@@ -32,15 +42,21 @@ fn running(max_unavailable: impl std::fmt::Display) -> World {
 
 fn answer(world: &mut World, targets: impl IntoIterator<Item = u32>, progress: Progress) {
     let stable = world.deployment().stable;
-    targets.into_iter().for_each(|target| world.report(target, stable.as_ref(), progress, progress == Progress::Healthy));
+    targets.into_iter().for_each(|target| {
+        world.report(target, stable.as_ref(), progress, progress == Progress::Healthy)
+    });
 }
 
 /// Lets the leader take a step, and returns the targets that are then asked to restart.
 fn step(world: &mut World, waited_secs: u64) -> RoaringBitmap {
-    if let Some(action) = next(&world.tables, &world.deployment(), Millis::from_secs(waited_secs)).unwrap() {
+    if let Some(action) =
+        next(&world.tables, &world.deployment(), Millis::from_secs(waited_secs)).unwrap()
+    {
         world.ok(action);
     }
-    (0..4).filter(|target| matches!(world.assigned_by(*target), Some(AssignedBy::Restart(_)))).collect()
+    (0..4)
+        .filter(|target| matches!(world.assigned_by(*target), Some(AssignedBy::Restart(_))))
+        .collect()
 }
 
 fn outcome(world: &World) -> (RestartState, u64) {
@@ -65,7 +81,11 @@ fn restart_takes_one_zone_at_a_time_and_believes_no_earlier_report() {
         for [one, other] in [[0, 2], [1, 3]] {
             assert_eq!(step(&mut world, 0), set([one, other]));
             answer(&mut world, [one], Progress::Healthy);
-            let forced = EnvironmentAction::AdvanceRestart { name: name("production"), pipeline: name("shop"), overdue: set([]) };
+            let forced = EnvironmentAction::AdvanceRestart {
+                name: name("production"),
+                pipeline: name("shop"),
+                overdue: set([]),
+            };
             assert!(world.ok(forced).events.is_empty(), "the other one has not answered");
             answer(&mut world, [other], Progress::Healthy);
         }
@@ -95,7 +115,11 @@ fn batch_of_a_restart_has_all_of_its_deadline() {
     step(&mut world, 0);
     let deadline = Pace::of(&world.tables, &world.deployment()).unwrap().unwrap().deadline;
     let after = |waited| next(&world.tables, &world.deployment(), waited).unwrap();
-    let late = EnvironmentAction::AdvanceRestart { name: name("production"), pipeline: name("shop"), overdue: set([0]) };
+    let late = EnvironmentAction::AdvanceRestart {
+        name: name("production"),
+        pipeline: name("shop"),
+        overdue: set([0]),
+    };
     assert_eq!((after(deadline), after(Millis(deadline.0 + 1))), (None, Some(late)));
 }
 
@@ -123,9 +147,16 @@ fn restart_leaves_out_lost_targets_and_cordoned_ones_that_it_does_not_name() {
     world.ok(FleetAction::DeclareLost { targets: set([3]) });
     assert_eq!((step(&mut world, 0), outcome(&world)), (set([]), (RestartState::Restarted, 2)));
     world.ok(restart(Some("web-3")));
-    assert_eq!((step(&mut world, 0), outcome(&world)), (set([]), (RestartState::Failed, 0)), "it reached no target");
+    assert_eq!(
+        (step(&mut world, 0), outcome(&world)),
+        (set([]), (RestartState::Failed, 0)),
+        "it reached no target"
+    );
     world.leave(0);
-    assert_eq!([world.refused(restart(Some("web-0"))), world.refused(restart(Some("web-9")))], ["invalid", "not_found"]);
+    assert_eq!(
+        [world.refused(restart(Some("web-0"))), world.refused(restart(Some("web-9")))],
+        ["invalid", "not_found"]
+    );
     world.ok(restart(Some("web-1")));
     assert_eq!(step(&mut world, 0), set([1]));
 }
@@ -137,14 +168,23 @@ fn deploy_waits_for_the_batch_of_a_restart_and_rollback_takes_it_over() {
     step(&mut world, 0);
     let (mut other, former) = (world.clone(), name("shop@1"));
     let deploy = world.start(&former, Purpose::Deploy).unwrap();
-    assert_eq!((step(&mut world, 0), world.rollout(deploy).head.blocked), (set([0]), Some(BlockReason::Restart)));
+    assert_eq!(
+        (step(&mut world, 0), world.rollout(deploy).head.blocked),
+        (set([0]), Some(BlockReason::Restart))
+    );
     answer(&mut world, [0], Progress::Healthy);
     assert_eq!((step(&mut world, 0), outcome(&world)), (set([]), (RestartState::Superseded, 1)));
     world.begin(deploy);
-    assert_eq!((world.rollout(deploy).state, world.refused(restart(None))), (RolloutState::Deploying, "held"));
+    assert_eq!(
+        (world.rollout(deploy).state, world.refused(restart(None))),
+        (RolloutState::Deploying, "held")
+    );
 
     let rollback = other.start(&former, Purpose::Rollback).unwrap();
-    assert_eq!((other.rollout(rollback).sets.disturbed, outcome(&other)), (set([0]), (RestartState::Superseded, 0)));
+    assert_eq!(
+        (other.rollout(rollback).sets.disturbed, outcome(&other)),
+        (set([0]), (RestartState::Superseded, 0))
+    );
 }
 
 #[test]

@@ -10,7 +10,9 @@ use crate::{
     command::*,
     content::Level,
     digest::Digest,
-    fleet::observation::{InstanceObserved, InstanceState, Observation, Progress, Report, TargetFailure},
+    fleet::observation::{
+        InstanceObserved, InstanceState, Observation, Progress, Report, TargetFailure,
+    },
     ids::ReleaseId,
     pipeline::{Pipeline, PipelineEdit, Retention, Source},
     pipeline_file::PipelineFile,
@@ -60,12 +62,19 @@ fn backup_holds_the_artifacts_to_go_back_to_and_a_restore_abandons_the_others() 
     let (mut world, file) = World::with_fleet(2, FILE);
     world.retain(Retention { age: Millis::from_secs(1 << 20), ..SHORT });
     let releases: Vec<_> = (1..=6).map(|number| world.deployed(number, &file)).collect();
-    let (kept, left_out) = (essential_content(&world.tables).unwrap(), left_out_artifacts(&world.tables).unwrap());
+    let (kept, left_out) =
+        (essential_content(&world.tables).unwrap(), left_out_artifacts(&world.tables).unwrap());
     assert!(releases[2..].iter().all(|release| kept.contains(&digest(&world, release))));
     assert_eq!(world.refused(delete(left_out.clone())), "needed");
-    assert_eq!(world.refused(ArtifactAction::Abandon { digests: vec![digest(&world, &releases[4])] }), "needed");
+    assert_eq!(
+        world.refused(ArtifactAction::Abandon { digests: vec![digest(&world, &releases[4])] }),
+        "needed"
+    );
     world.ok(ArtifactAction::Abandon { digests: left_out });
-    assert_eq!(world.start(&releases[0], Purpose::Rollback).unwrap_err().code(), "artifact_deleted");
+    assert_eq!(
+        world.start(&releases[0], Purpose::Rollback).unwrap_err().code(),
+        "artifact_deleted"
+    );
 }
 
 #[test]
@@ -83,13 +92,17 @@ fn artifact_that_could_be_gone_back_to_is_never_deleted() {
     world.ok(delete(vec![old]));
     assert_eq!(world.refused(delete(vec![Digest::of(b"nothing")])), "not_found");
     world.complete(id);
-    assert_eq!(world.start(&releases[0], Purpose::Rollback).unwrap_err().code(), "artifact_deleted");
+    assert_eq!(
+        world.start(&releases[0], Purpose::Rollback).unwrap_err().code(),
+        "artifact_deleted"
+    );
     // Quarantined ones cannot be gone back to, and do not take the place of those that can.
     let mut deployment = world.deployment();
     for release in &releases[3..] {
         let (release, rollout) = (release.clone(), id);
         let reason = RollbackReason::Requested { by: Principal::system("test"), why: None };
-        let quarantined = crate::rollout::Quarantined { release, rollout, reason, at: Timestamp(0) };
+        let quarantined =
+            crate::rollout::Quarantined { release, rollout, reason, at: Timestamp(0) };
         deployment.quarantined.push(quarantined);
     }
     world.put(&deployment);
@@ -104,7 +117,8 @@ fn water_mark_ends_the_retention_only_of_old_artifacts_that_nothing_needs() {
     world.retain(Retention { age: Millis::from_secs(86_400), ..SHORT });
     let releases: Vec<_> = (1..=6).map(|number| world.deployed(number, &file)).collect();
     let [old, stable] = [0, 5].map(|index| digest(&world, &releases[index]));
-    let events = [(); 2].map(|()| world.ok(ArtifactAction::RecordLevel { level: Level::Low }).events.len());
+    let events =
+        [(); 2].map(|()| world.ok(ArtifactAction::RecordLevel { level: Level::Low }).events.len());
     assert_eq!(events, [1, 0], "only a change is an event");
     assert!(evictable_artifacts(&world.tables, 9).unwrap().is_empty());
     assert_eq!(world.refused(delete(vec![old])), "needed", "it is too young");
@@ -116,10 +130,16 @@ fn water_mark_ends_the_retention_only_of_old_artifacts_that_nothing_needs() {
     let mut crowded = world.tables.clone();
     for number in 0..1001u64 {
         let digest = Digest::of(&number.to_be_bytes());
-        crowded.put(&Artifact { digest, created_at: world.now, ..world.get(key(old.hex().as_str())) }).unwrap();
+        crowded
+            .put(&Artifact { digest, created_at: world.now, ..world.get(key(old.hex().as_str())) })
+            .unwrap();
         crowded.put(&ArtifactExpiry { expires_at: Timestamp(number), digest }).unwrap();
     }
-    assert_eq!(evictable_artifacts(&crowded, 1).unwrap(), [old], "behind young ones that expire earlier");
+    assert_eq!(
+        evictable_artifacts(&crowded, 1).unwrap(),
+        [old],
+        "behind young ones that expire earlier"
+    );
     assert_eq!(world.refused(delete(vec![stable])), "needed");
     world.ok(delete(vec![old]));
 }
@@ -134,7 +154,11 @@ fn search_for_evictable_artifacts_reads_no_more_than_it_needs() {
     for (level, found, reads) in [(Level::Normal, 0, 1), (Level::Low, 1, 3)] {
         world.ok(ArtifactAction::RecordLevel { level });
         let tables = CountedReads::new(&world.tables);
-        assert_eq!((evictable_artifacts(&tables, 1).unwrap().len(), tables.reads()), (found, reads), "{level:?}");
+        assert_eq!(
+            (evictable_artifacts(&tables, 1).unwrap().len(), tables.reads()),
+            (found, reads),
+            "{level:?}"
+        );
     }
 }
 
@@ -151,8 +175,14 @@ fn new_release_and_its_artifact_are_published_as_changes() {
     let (mut world, file) = World::with_fleet(1, FILE);
     let id = world.release(1, &file);
     let published = &world.applied.last().unwrap().changes;
-    assert!(published.iter().any(|one| matches!(one, Change::Release(release) if release.id == id)));
-    assert!(published.iter().any(|one| matches!(one, Change::Artifact(stored) if stored.digest == artifact(1).digest)));
+    assert!(
+        published.iter().any(|one| matches!(one, Change::Release(release) if release.id == id))
+    );
+    assert!(
+        published.iter().any(
+            |one| matches!(one, Change::Artifact(stored) if stored.digest == artifact(1).digest)
+        )
+    );
 }
 
 #[test]
@@ -165,10 +195,21 @@ fn release_whose_artifact_was_deleted_is_no_rollback_candidate_again() {
     let id = world.start(&releases[3], Purpose::Rollback).unwrap();
     world.complete(id);
     let candidates = [&releases[3], &releases[2], &releases[1]];
-    assert_eq!(world.deployment().rollback_candidates(), candidates, "the first was too old to be kept");
+    assert_eq!(
+        world.deployment().rollback_candidates(),
+        candidates,
+        "the first was too old to be kept"
+    );
     world.ok(delete(vec![digest(&world, &releases[4])]));
-    world.ok(EnvironmentAction::ClearQuarantine { name: name("production"), release: releases[4].clone() });
-    assert_eq!(world.deployment().rollback_candidates(), candidates, "the last was deleted in quarantine");
+    world.ok(EnvironmentAction::ClearQuarantine {
+        name: name("production"),
+        release: releases[4].clone(),
+    });
+    assert_eq!(
+        world.deployment().rollback_candidates(),
+        candidates,
+        "the last was deleted in quarantine"
+    );
     assert_eq!(world.deployment().former(Some(&releases[3])), Some(&releases[2]));
 }
 
@@ -182,12 +223,26 @@ fn artifact_expires_once_no_release_needs_it_and_no_retention_keeps_it() {
     let later = Timestamp(world.now.0 + 100_000);
     assert_eq!(expired_artifacts(&world.tables, later, 10).unwrap(), digests[..2]);
     assert_eq!(expired_artifacts(&world.tables, later, 1).unwrap(), digests[..1]);
-    assert_eq!(world.refused(delete(digests[..1].to_vec())), "needed", "a view that is ahead of state deletes nothing early");
+    assert_eq!(
+        world.refused(delete(digests[..1].to_vec())),
+        "needed",
+        "a view that is ahead of state deletes nothing early"
+    );
     world.now = later;
-    assert_eq!(world.refused(delete(vec![digests[4]])), "needed", "the newest stays, however old it is");
+    assert_eq!(
+        world.refused(delete(vec![digests[4]])),
+        "needed",
+        "the newest stays, however old it is"
+    );
     // The same bytes again: the younger release keeps them.
     let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
-    world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(9), git_ref, artifact: artifact(1), file });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("shop"),
+        commit: commit(9),
+        git_ref,
+        artifact: artifact(1),
+        file,
+    });
     assert_eq!(expired_artifacts(&world.tables, later, 10).unwrap(), digests[1..3]);
     assert_eq!(world.refused(delete(vec![digests[0]])), "needed");
 }
@@ -207,13 +262,27 @@ fn artifact_of_two_pipelines_is_kept_for_the_longest_retention() {
         retention: SHORT,
     });
     let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
-    world.ok(BuildAction::ImportArtifact { pipeline: name("blog"), commit: commit(1), git_ref, artifact: artifact(1), file });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("blog"),
+        commit: commit(1),
+        git_ref,
+        artifact: artifact(1),
+        file,
+    });
     world.ok(PipelineAction::Remove { name: name("blog") });
     world.ok(PipelineAction::Remove { name: name("shop") });
     world.now = Timestamp(world.now.0 + 1_000_000);
-    assert_eq!(world.refused(delete(vec![shared])), "needed", "the other pipeline's retention is longer");
+    assert_eq!(
+        world.refused(delete(vec![shared])),
+        "needed",
+        "the other pipeline's retention is longer"
+    );
     world.now = Timestamp(world.now.0 + 10_000_000);
-    assert_eq!(expired_artifacts(&world.tables, world.now, 9).unwrap(), [shared], "artifacts of removed pipelines expire too");
+    assert_eq!(
+        expired_artifacts(&world.tables, world.now, 9).unwrap(),
+        [shared],
+        "artifacts of removed pipelines expire too"
+    );
     world.ok(delete(vec![shared]));
 }
 
@@ -224,11 +293,20 @@ fn rebuild_of_the_same_bytes_leaves_the_manifest_of_what_runs() {
     let first: Artifact = world.get(key(digest(&world, &release).hex().as_str()));
     let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file));
     let artifact = StoredArtifact { manifest: Digest::of(b"another manifest"), ..artifact(1) };
-    world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(9), git_ref, artifact, file });
+    world.ok(BuildAction::ImportArtifact {
+        pipeline: name("shop"),
+        commit: commit(9),
+        git_ref,
+        artifact,
+        file,
+    });
     let now: Artifact = world.get(key(first.digest.hex().as_str()));
     assert_eq!(now.manifest, first.manifest);
     let of_number = |number| release_key(&ReleaseId { number, ..release.clone() });
-    assert_eq!([1, 2].map(|number| world.get::<Release>(of_number(number)).manifest), [first.manifest; 2]);
+    assert_eq!(
+        [1, 2].map(|number| world.get::<Release>(of_number(number)).manifest),
+        [first.manifest; 2]
+    );
 }
 
 #[test]
@@ -238,12 +316,26 @@ fn rebuild_of_the_same_bytes_replaces_a_manifest_that_is_lost() {
     let first: Artifact = world.get(key(digest(&world, &release).hex().as_str()));
     let mut rebuild = |manifest: &[u8], lost_manifest| {
         let (git_ref, file) = ("refs/heads/main".to_owned(), Box::new(file.clone()));
-        let artifact = StoredArtifact { manifest: Digest::of(manifest), lost_manifest: Some(lost_manifest), ..artifact(1) };
-        world.ok(BuildAction::ImportArtifact { pipeline: name("shop"), commit: commit(9), git_ref, artifact, file });
+        let artifact = StoredArtifact {
+            manifest: Digest::of(manifest),
+            lost_manifest: Some(lost_manifest),
+            ..artifact(1)
+        };
+        world.ok(BuildAction::ImportArtifact {
+            pipeline: name("shop"),
+            commit: commit(9),
+            git_ref,
+            artifact,
+            file,
+        });
         world.get::<Artifact>(key(first.digest.hex().as_str())).manifest
     };
     assert_eq!(rebuild(b"second", first.manifest), Digest::of(b"second"));
-    assert_eq!(rebuild(b"third", first.manifest), Digest::of(b"second"), "another build has replaced it");
+    assert_eq!(
+        rebuild(b"third", first.manifest),
+        Digest::of(b"second"),
+        "another build has replaced it"
+    );
 }
 
 #[test]
@@ -278,13 +370,22 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
     };
     let say = |world: &mut World, target, instances| {
         let (pipeline, release) = (name("shop"), Some(new.clone()));
-        let report =
-            Report { pipeline, release, assigned_by: None, progress: Progress::Healthy, serving: true, instances, failure: None };
+        let report = Report {
+            pipeline,
+            release,
+            assigned_by: None,
+            progress: Progress::Healthy,
+            serving: true,
+            instances,
+            failure: None,
+        };
         let action = world.reports(vec![(target, report)]);
         world.ok(action);
     };
-    let both =
-        vec![instance("shop", &new, 20_001, InstanceState::Serving), instance("web", &old, 20_000, InstanceState::Draining)];
+    let both = vec![
+        instance("shop", &new, 20_001, InstanceState::Serving),
+        instance("web", &old, 20_000, InstanceState::Draining),
+    ];
     say(&mut world, 0, both);
     say(&mut world, 1, vec![instance("web", &old, 20_000, InstanceState::Serving)]);
     say(&mut world, 2, vec![instance("web", &old, 20_000, InstanceState::Unhealthy)]);
@@ -292,9 +393,14 @@ fn routes_lead_to_what_answers_whichever_release_it_is_of() {
     let routes: Vec<_> = table
         .services()
         .iter()
-        .map(|(service, route)| (service.to_string(), route.releases.values().map(Vec::len).sum::<usize>()))
+        .map(|(service, route)| {
+            (service.to_string(), route.releases.values().map(Vec::len).sum::<usize>())
+        })
         .collect();
-    assert_eq!(routes, [("shop/production/shop".to_owned(), 1), ("shop/production/web".to_owned(), 2)]);
+    assert_eq!(
+        routes,
+        [("shop/production/shop".to_owned(), 1), ("shop/production/web".to_owned(), 2)]
+    );
 }
 
 #[test]
@@ -322,7 +428,10 @@ fn content_is_garbage_once_no_record_names_it() {
         output_blob: Some(output),
     });
     world.tables.put(&seen).unwrap();
-    world.tables.put(&Bundle { repository: name("shop"), number: 0, digest: bundle, size: ByteSize(1) }).unwrap();
+    world
+        .tables
+        .put(&Bundle { repository: name("shop"), number: 0, digest: bundle, size: ByteSize(1) })
+        .unwrap();
 
     let stored = vec![artifact.digest, artifact.manifest, log, output, bundle, garbage];
     assert_eq!(unnamed_content(&world.tables, stored.clone()).unwrap(), [garbage]);
@@ -343,7 +452,8 @@ fn artifact_is_deleted_from_the_moment_at_which_it_expires() {
     world.ok(delete(vec![oldest.digest]));
 }
 
-/// A world in which the age was raised to `age` after the oldest artifact was built, and that artifact, which nothing needs.
+/// A world in which the age was raised to `age` after the oldest artifact was built, and that
+/// artifact, which nothing needs.
 fn with_age_raised(age: Millis) -> (World, Artifact) {
     let (mut world, file) = World::with_fleet(1, FILE);
     world.retain(SHORT);
@@ -363,8 +473,14 @@ fn longer_age_holds_for_what_was_built_before() {
     assert_eq!(at_its_end.ok(delete(vec![digest])).events.len(), 1);
 
     assert_eq!(world.ok(delete(vec![digest])).events, []);
-    assert_eq!(world.get::<Artifact>(key(digest.hex().as_str())), Artifact { expires_at: until, ..oldest });
-    assert_eq!(world.tables.scan::<ArtifactExpiry>(&Scan::all(), 9).unwrap(), [ArtifactExpiry { expires_at: until, digest }]);
+    assert_eq!(
+        world.get::<Artifact>(key(digest.hex().as_str())),
+        Artifact { expires_at: until, ..oldest }
+    );
+    assert_eq!(
+        world.tables.scan::<ArtifactExpiry>(&Scan::all(), 9).unwrap(),
+        [ArtifactExpiry { expires_at: until, digest }]
+    );
     world.now = until;
     assert_eq!(world.ok(delete(vec![digest])).events.len(), 1);
 }
@@ -393,5 +509,8 @@ fn artifact_counts_as_deleted_with_or_without_its_record() {
     let (mut world, Artifact { digest, .. }) = with_age_raised(Millis(0));
     world.ok(delete(vec![digest]));
     let unknown = Digest::of(b"nothing");
-    assert_eq!(deleted_among(&world.tables, vec![digest, artifact(2).digest, unknown]).unwrap(), [digest, unknown]);
+    assert_eq!(
+        deleted_among(&world.tables, vec![digest, artifact(2).digest, unknown]).unwrap(),
+        [digest, unknown]
+    );
 }

@@ -1,4 +1,5 @@
-//! Back: failing verdicts, aborts from every state, rollbacks asked for by a person, and quarantine.
+//! Back: failing verdicts, aborts from every state, rollbacks asked for by a person, and
+//! quarantine.
 
 use roaring::RoaringBitmap;
 
@@ -14,8 +15,8 @@ use crate::{
     principal::Principal,
     release::{Artifact, Release, release_key},
     rollout::{
-        EndReason, PastRollout, PauseReason, Purpose, Quarantined, RollbackReason, RolloutPlanTargets, RolloutState, Verdict,
-        assignment::assigned_sets, default_goal,
+        EndReason, PastRollout, PauseReason, Purpose, Quarantined, RollbackReason,
+        RolloutPlanTargets, RolloutState, Verdict, assignment::assigned_sets, default_goal,
     },
     tables::{Tables, key},
     units::Timestamp,
@@ -35,7 +36,10 @@ fn revert_all(world: &mut World, id: RolloutId) {
 }
 
 fn finish(id: RolloutId, unreachable: &[u32]) -> RolloutAction {
-    RolloutAction::FinishRollback { rollout: id, unreachable: unreachable.iter().copied().collect() }
+    RolloutAction::FinishRollback {
+        rollout: id,
+        unreachable: unreachable.iter().copied().collect(),
+    }
 }
 
 #[test]
@@ -48,12 +52,21 @@ fn failing_verdict_reverts_targets_and_quarantines_the_release() {
     world.report(moved, Some(&bad), Progress::Failed, true);
     assert_eq!(world.rollout(id).sets.failed.len(), 1);
     world.judge(id, Verdict::Fail).unwrap();
-    assert_eq!((world.rollout(id).state, world.rollout(id).has_failed_a_gate()), (RolloutState::RollingBack, true));
-    assert_eq!(world.refused(RolloutAction::Pause { rollout: id, why: Some("wait".into()) }), "illegal_transition");
+    assert_eq!(
+        (world.rollout(id).state, world.rollout(id).has_failed_a_gate()),
+        (RolloutState::RollingBack, true)
+    );
+    assert_eq!(
+        world.refused(RolloutAction::Pause { rollout: id, why: Some("wait".into()) }),
+        "illegal_transition"
+    );
     assert_eq!(world.refused(finish(id, &[])), "illegal_transition", "it was not reverted");
     assert_eq!(world.refused(finish(id, &[moved])), "illegal_transition", "nor is it lost");
     let stranger = RoaringBitmap::from_iter([(moved + 1) % 4]);
-    assert_eq!(world.refused(RolloutAction::RevertTargets { rollout: id, targets: stranger }), "illegal_transition");
+    assert_eq!(
+        world.refused(RolloutAction::RevertTargets { rollout: id, targets: stranger }),
+        "illegal_transition"
+    );
     assert_eq!(world.assigned(moved), Some(bad.clone()));
     revert_all(&mut world, id);
     assert_eq!(world.assigned(moved), Some(good.clone()));
@@ -61,14 +74,18 @@ fn failing_verdict_reverts_targets_and_quarantines_the_release() {
     world.ok(finish(id, &[]));
     assert_eq!(world.rollout(id).state, RolloutState::RolledBack);
     assert_eq!(world.start(&bad, Purpose::Deploy).unwrap_err().code(), "quarantined");
-    let clear = EnvironmentAction::ClearQuarantine { name: name("production"), release: bad.clone() };
+    let clear =
+        EnvironmentAction::ClearQuarantine { name: name("production"), release: bad.clone() };
     let seen = world.get::<Environment>(key("production")).revision;
     let mut guarded = world.command(clear.clone());
     guarded.if_revision = Some(seen - 1);
     assert_eq!(world.propose(guarded.clone()).unwrap_err().code(), "revision_changed");
     guarded.if_revision = Some(seen);
     world.propose(guarded).unwrap();
-    assert!(world.get::<Environment>(key("production")).revision > seen, "whoever looked before has seen something else");
+    assert!(
+        world.get::<Environment>(key("production")).revision > seen,
+        "whoever looked before has seen something else"
+    );
     assert_eq!(world.refused(clear), "not_found");
     world.start(&bad, Purpose::Deploy).unwrap();
 }
@@ -110,7 +127,9 @@ fn failed_first_deploy_stops_what_it_started() {
 
 #[test]
 fn target_that_cannot_go_back_is_unreachable_or_fails_the_rollout() {
-    for (unreachable, expected) in [(vec![], RolloutState::Failed), (vec![0, 1, 2, 3], RolloutState::RolledBack)] {
+    for (unreachable, expected) in
+        [(vec![], RolloutState::Failed), (vec![0, 1, 2, 3], RolloutState::RolledBack)]
+    {
         let (mut world, file) = World::with_fleet(4, FILE);
         world.deployed(1, &file);
         let bad = world.release(2, &file);
@@ -129,7 +148,11 @@ fn target_that_cannot_go_back_is_unreachable_or_fails_the_rollout() {
         let expected = if unreachable.is_empty() { RoaringBitmap::new() } else { [moved].into() };
         assert_eq!(rollout.sets.left_out, expected, "only what it touched");
         assert_eq!(rollout.sets.restore_failed.contains(moved), unreachable.is_empty());
-        assert_ne!(world.assigned(moved), Some(bad), "whatever the end, it is assigned the stable release");
+        assert_ne!(
+            world.assigned(moved),
+            Some(bad),
+            "whatever the end, it is assigned the stable release"
+        );
     }
 }
 
@@ -181,7 +204,8 @@ fn irreversible_release_pauses_on_a_failing_verdict() {
     world.judge(id, Verdict::Fail).unwrap();
     let rollout = world.rollout(id);
     assert!(
-        rollout.state == RolloutState::Deploying && matches!(rollout.head.paused.unwrap().reason, PauseReason::Irreversible(_))
+        rollout.state == RolloutState::Deploying
+            && matches!(rollout.head.paused.unwrap().reason, PauseReason::Irreversible(_))
     );
     world.ok(abort(id));
     assert_eq!(world.rollout(id).state, RolloutState::RollingBack, "a person decides");
@@ -200,24 +224,41 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
     world.report(canary, Some(&third), Progress::Healthy, true);
     world.ok(EnvironmentAction::Freeze { name: name("production"), why: "holiday".into() });
     let back = world.start(&first, Purpose::Rollback).unwrap();
-    assert_eq!((world.rollout(forward).state, world.rollout(forward).preempted_by), (RolloutState::Preempted, Some(back)));
+    assert_eq!(
+        (world.rollout(forward).state, world.rollout(forward).preempted_by),
+        (RolloutState::Preempted, Some(back))
+    );
     assert_eq!(world.rollout(waits).state, RolloutState::Preempted);
     assert_eq!(world.rollout(back).before, vec![(Some(third.clone()), moved.clone())]);
     let sets = world.rollout(back).sets;
-    assert!(sets.not_serving.is_empty() && sets.down_before.is_empty(), "the canary serves: {sets:?}");
-    assert_eq!((world.assigned(canary), world.assigned((canary + 1) % 6)), (Some(third.clone()), Some(second.clone())));
-    let quarantined: Vec<_> = world.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
+    assert!(
+        sets.not_serving.is_empty() && sets.down_before.is_empty(),
+        "the canary serves: {sets:?}"
+    );
+    assert_eq!(
+        (world.assigned(canary), world.assigned((canary + 1) % 6)),
+        (Some(third.clone()), Some(second.clone()))
+    );
+    let quarantined: Vec<_> =
+        world.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
     assert_eq!(quarantined, [third.clone(), second.clone()]);
     // Aborting the rollback before it moved anyone still takes the canary back to what is stable.
     let mut other = world.clone();
     other.ok(abort(back));
-    assert_eq!((other.rollout(back).state, other.assigned(canary)), (RolloutState::RollingBack, Some(third.clone())));
+    assert_eq!(
+        (other.rollout(back).state, other.assigned(canary)),
+        (RolloutState::RollingBack, Some(third.clone()))
+    );
     revert_all(&mut other, back);
     assert_eq!(other.assigned(canary), Some(second.clone()));
     other.report(canary, Some(&second), Progress::Healthy, true);
     other.ok(finish(back, &[]));
-    assert_eq!((other.rollout(back).state, other.deployment().stable), (RolloutState::RolledBack, Some(second.clone())));
-    let quarantined: Vec<_> = other.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
+    assert_eq!(
+        (other.rollout(back).state, other.deployment().stable),
+        (RolloutState::RolledBack, Some(second.clone()))
+    );
+    let quarantined: Vec<_> =
+        other.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
     assert_eq!(quarantined, [third], "nothing is known against the first, and the second stays");
     world.complete(back);
     assert_eq!(world.deployment().stable, Some(first));
@@ -226,17 +267,22 @@ fn rollback_preempts_a_rollout_and_keeps_what_targets_were_assigned() {
 #[test]
 fn second_request_to_roll_back_is_answered_with_the_rollback_in_flight() {
     let (mut world, file) = World::with_fleet(4, FILE);
-    let (_, second, third) = (world.deployed(1, &file), world.deployed(2, &file), world.deployed(3, &file));
+    let (_, second, third) =
+        (world.deployed(1, &file), world.deployed(2, &file), world.deployed(3, &file));
     let goal = |world: &World| default_goal(&world.tables, &world.deployment()).unwrap();
     assert_eq!(goal(&world), Some(second.clone()));
     let back = world.start(&second, Purpose::Rollback).unwrap();
     let events = world.applied.len();
-    assert_eq!((goal(&world), world.start(&second, Purpose::Rollback).unwrap()), (Some(second.clone()), back));
+    assert_eq!(
+        (goal(&world), world.start(&second, Purpose::Rollback).unwrap()),
+        (Some(second.clone()), back)
+    );
     assert!(world.applied[events..].iter().all(|applied| applied.events.is_empty()));
     world.change_wave(back);
     world.ok(abort(back));
     assert_eq!(goal(&world), Some(second), "it returns to the third, which was to be left");
-    let quarantined: Vec<_> = world.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
+    let quarantined: Vec<_> =
+        world.deployment().quarantined.into_iter().map(|kept| kept.release).collect();
     assert_eq!(quarantined, [third]);
 }
 
@@ -247,7 +293,10 @@ fn release_that_stays_after_an_aborted_rollback_is_one_to_go_back_to() {
     let back = world.start(&first, Purpose::Rollback).unwrap();
     assert_eq!(world.deployment().quarantined.len(), 1);
     world.ok(abort(back));
-    assert_eq!((world.rollout(back).state, world.deployment().quarantined), (RolloutState::Canceled, Vec::new()));
+    assert_eq!(
+        (world.rollout(back).state, world.deployment().quarantined),
+        (RolloutState::Canceled, Vec::new())
+    );
     let third = world.deployed(3, &file);
     assert_eq!(world.deployment().former(Some(&third)), Some(&second));
 }
@@ -262,7 +311,10 @@ fn rollback_to_the_stable_release_undoes_a_rollout() {
     world.change_wave(forward);
     let back = world.start(&stable, Purpose::Rollback).unwrap();
     world.change_wave(back);
-    assert!(world.rollout(back).sets.healthy.is_empty(), "what they reported before does not answer this");
+    assert!(
+        world.rollout(back).sets.healthy.is_empty(),
+        "what they reported before does not answer this"
+    );
     (0..4).for_each(|target| world.report(target, Some(&stable), Progress::Healthy, true));
     world.judge(back, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(back).state, RolloutState::Deployed);
@@ -276,10 +328,18 @@ fn rollback_is_refused_to_a_newer_release_that_was_never_deployed() {
     let id = world.start(&first, Purpose::Deploy).unwrap();
     world.complete(id);
     let new = world.release(3, &file);
-    assert_eq!(world.start(&new, Purpose::Rollback).unwrap_err().code(), "never_ran", "that is a deploy without its gates");
+    assert_eq!(
+        world.start(&new, Purpose::Rollback).unwrap_err().code(),
+        "never_ran",
+        "that is a deploy without its gates"
+    );
     let canceled = world.start(&new, Purpose::Deploy).unwrap();
     world.ok(abort(canceled));
-    assert_eq!(world.start(&new, Purpose::Rollback).unwrap_err().code(), "never_ran", "its rollout did not get through");
+    assert_eq!(
+        world.start(&new, Purpose::Rollback).unwrap_err().code(),
+        "never_ran",
+        "its rollout did not get through"
+    );
     let back = world.start(&old, Purpose::Rollback).unwrap();
     assert_eq!(world.rollout(back).plan.waves.len(), 1);
 }
@@ -302,8 +362,15 @@ fn failed_rollback_stays_and_aborted_rollback_goes_back() {
     let back = world.start(&first, Purpose::Rollback).unwrap();
     world.change_wave(back);
     world.judge(back, Verdict::Fail).unwrap();
-    assert_eq!((world.rollout(back).state, world.assigned(0)), (RolloutState::Failed, Some(first.clone())));
-    assert_eq!(world.start(&second, Purpose::Deploy).unwrap_err().code(), "quarantined", "nobody withdrew the rollback");
+    assert_eq!(
+        (world.rollout(back).state, world.assigned(0)),
+        (RolloutState::Failed, Some(first.clone()))
+    );
+    assert_eq!(
+        world.start(&second, Purpose::Deploy).unwrap_err().code(),
+        "quarantined",
+        "nobody withdrew the rollback"
+    );
     let back = other.start(&first, Purpose::Rollback).unwrap();
     other.change_wave(back);
     other.report(0, Some(&first), Progress::Failed, false);
@@ -312,7 +379,10 @@ fn failed_rollback_stays_and_aborted_rollback_goes_back() {
     other.report(0, Some(&second), Progress::Failed, false);
     miss_deadline(&mut other, back);
     other.ok(finish(back, &[]));
-    assert_eq!((other.rollout(back).state, other.assigned(0)), (RolloutState::Failed, Some(second)));
+    assert_eq!(
+        (other.rollout(back).state, other.assigned(0)),
+        (RolloutState::Failed, Some(second))
+    );
 }
 
 #[test]
@@ -332,12 +402,19 @@ fn failed_rollback_leaves_targets_that_it_did_not_change_alone() {
     let (first, second) = (world.deployed(1, &file), world.deployed(2, &file));
     let back = world.start(&first, Purpose::Rollback).unwrap();
     let (moved, others) = ((0..5).collect::<RoaringBitmap>(), 5..10);
-    world.ok(RolloutAction::AssignTargets { rollout: back, targets: moved.clone(), left_out: Default::default() });
+    world.ok(RolloutAction::AssignTargets {
+        rollout: back,
+        targets: moved.clone(),
+        left_out: Default::default(),
+    });
     moved.iter().for_each(|target| world.report(target, Some(&first), Progress::Failed, false));
     world.judge(back, Verdict::Fail).unwrap();
     assert_eq!(world.rollout(back).state, RolloutState::Failed);
     assert!(moved.iter().all(|target| world.assigned(target) == Some(first.clone())));
-    assert!(others.clone().all(|target| world.assigned(target) == Some(second.clone())), "they serve");
+    assert!(
+        others.clone().all(|target| world.assigned(target) == Some(second.clone())),
+        "they serve"
+    );
     // Whatever a person decides next is for all of them.
     let third = world.deployed(3, &file);
     assert!((0..10).all(|target| world.assigned(target) == Some(third.clone())));
@@ -346,35 +423,48 @@ fn failed_rollback_leaves_targets_that_it_did_not_change_alone() {
 #[test]
 fn rollback_knows_a_canary_through_every_further_rollback() {
     let (mut world, file) = World::with_fleet(6, FILE);
-    let (oldest, first, second) = (world.deployed(1, &file), world.deployed(2, &file), world.deployed(3, &file));
+    let (oldest, first, second) =
+        (world.deployed(1, &file), world.deployed(2, &file), world.deployed(3, &file));
     let third = world.release(4, &file);
     let forward = world.start(&third, Purpose::Deploy).unwrap();
     world.change_wave(forward);
     let canary = world.wave_targets(forward);
     let others = RoaringBitmap::from_iter(0..6) - &canary;
     let moved = others.min().unwrap();
-    let change = |rollout| RolloutAction::AssignTargets { rollout, targets: [moved].into(), left_out: Default::default() };
+    let change = |rollout| RolloutAction::AssignTargets {
+        rollout,
+        targets: [moved].into(),
+        left_out: Default::default(),
+    };
     let preempted = world.start(&first, Purpose::Rollback).unwrap();
     world.ok(change(preempted));
     let back = world.start(&oldest, Purpose::Rollback).unwrap();
     let before = [(Some(first), [moved].into()), (Some(third.clone()), canary.clone())];
-    assert_eq!((world.rollout(back).before, world.deployment().retained), (before.to_vec(), Vec::new()));
+    assert_eq!(
+        (world.rollout(back).before, world.deployment().retained),
+        (before.to_vec(), Vec::new())
+    );
     // It fails with targets left: each stays on what it was assigned.
     world.ok(change(back));
     let assigned = assigned_sets(&world.deployment(), Some(&world.rollout(back)), &world.members());
     let rest = &others - &RoaringBitmap::from([moved]);
-    let expected = [(oldest.clone(), [moved].into()), (second.clone(), rest), (third.clone(), canary.clone())];
+    let expected =
+        [(oldest.clone(), [moved].into()), (second.clone(), rest), (third.clone(), canary.clone())];
     assert_eq!(assigned.into_iter().collect::<Vec<_>>(), expected);
     let planned: RolloutPlanTargets = world.get(key(back.0).then(0_u32));
     assert_eq!(planned.targets(), world.members());
     world.judge(back, Verdict::Fail).unwrap();
     assert!(canary.iter().all(|target| world.assigned(target).as_ref() == Some(&third)));
-    assert_eq!((world.assigned(moved), world.assigned(others.max().unwrap())), (Some(oldest), Some(second)));
+    assert_eq!(
+        (world.assigned(moved), world.assigned(others.max().unwrap())),
+        (Some(oldest), Some(second))
+    );
 }
 
 #[test]
 fn rollback_passes_without_lost_targets_and_a_deploy_does_not() {
-    let (mut world, file) = World::with_fleet(3, &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"));
+    let (mut world, file) =
+        World::with_fleet(3, &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"));
     let first = world.deployed(1, &file);
     world.deployed(2, &file);
     let third = world.release(3, &file);
@@ -385,14 +475,22 @@ fn rollback_passes_without_lost_targets_and_a_deploy_does_not() {
         let id = world.start(release, purpose).unwrap();
         world.change_wave(id);
         (0..2).for_each(|target| world.report(target, Some(release), Progress::Healthy, true));
-        assert_eq!(world.judge(id, Verdict::Pass).is_ok(), purpose == Purpose::Rollback, "{purpose:?}");
+        assert_eq!(
+            world.judge(id, Verdict::Pass).is_ok(),
+            purpose == Purpose::Rollback,
+            "{purpose:?}"
+        );
     }
 }
 
 #[test]
 fn abort_reads_the_same_number_of_records_however_many_targets_were_changed() {
     let reads = |chunks: u32| {
-        let (mut world, file) = World::with_sparse_fleet(chunks, 1, &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"));
+        let (mut world, file) = World::with_sparse_fleet(
+            chunks,
+            1,
+            &FILE.replace("[1, \"50%\", \"100%\"]", "[\"100%\"]"),
+        );
         let release = world.release(1, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();
         world.change_wave(id);
@@ -411,7 +509,12 @@ fn history_keeps_a_good_release_whatever_failed_since() {
     let mut deployment = world.deployment();
     for number in 0..200 {
         let release = crate::ids::ReleaseId { number: 100 + number, ..second.clone() };
-        deployment.remember(PastRollout { release, rollout: RolloutId(number), end: RolloutState::RolledBack, at: Timestamp(0) });
+        deployment.remember(PastRollout {
+            release,
+            rollout: RolloutId(number),
+            end: RolloutState::RolledBack,
+            at: Timestamp(0),
+        });
     }
     assert_eq!(deployment.history.len(), crate::rollout::HISTORY_MAX);
     assert_eq!(deployment.former(Some(&second)), Some(&first));
@@ -440,7 +543,12 @@ fn quarantine_forgets_releases_without_artifacts() {
         let mut artifact: Artifact = world.get(key(kept.artifact.hex().as_str()));
         artifact.deleted_at = (number < 55).then_some(Timestamp(1));
         world.tables.put(&artifact).unwrap();
-        deployment.quarantined.push(Quarantined { release, rollout: RolloutId(1), reason: reason(), at: Timestamp(0) });
+        deployment.quarantined.push(Quarantined {
+            release,
+            rollout: RolloutId(1),
+            reason: reason(),
+            at: Timestamp(0),
+        });
     }
     world.tables.put(&deployment).unwrap();
     let bad = world.release(70, &file);
@@ -450,7 +558,10 @@ fn quarantine_forgets_releases_without_artifacts() {
     let quarantined = world.deployment().quarantined;
     assert_eq!(quarantined.len(), 6, "those that are still there, and the newest");
     let newest = quarantined.last().map(|kept| &kept.reason);
-    assert!(matches!(newest, Some(RollbackReason::Aborted { why: Some(text), .. }) if text.len() <= 2000), "{newest:?}");
+    assert!(
+        matches!(newest, Some(RollbackReason::Aborted { why: Some(text), .. }) if text.len() <= 2000),
+        "{newest:?}"
+    );
 }
 
 #[test]

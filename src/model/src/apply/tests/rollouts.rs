@@ -15,7 +15,10 @@ use crate::{
         observation::{AssignedBy, Progress, ReportOrigin, TargetReports},
     },
     pipeline_file::PipelineFile,
-    rollout::{BlockReason, Gate, Purpose, Rollout, RolloutState, RolloutTargets, Verdict, planning::planned},
+    rollout::{
+        BlockReason, Gate, Purpose, Rollout, RolloutState, RolloutTargets, Verdict,
+        planning::planned,
+    },
     tables::{ReadTables as _, Tables as _, key},
     units::{Amount, Millis},
     wire::AgentId,
@@ -28,7 +31,11 @@ fn freeze(why: &str) -> EnvironmentAction {
 }
 
 fn with(deploy: &str) -> PipelineFile {
-    PipelineFile::parse(&format!("{}{deploy}\n", FILE.replace("waves = [1, \"50%\", \"100%\"]\n", ""))).unwrap()
+    PipelineFile::parse(&format!(
+        "{}{deploy}\n",
+        FILE.replace("waves = [1, \"50%\", \"100%\"]\n", "")
+    ))
+    .unwrap()
 }
 
 #[test]
@@ -38,9 +45,11 @@ fn canary_goes_wave_by_wave_with_one_event_for_each_transition() {
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.complete(id);
     let story = world.story();
-    let is_state = |word: &&str| matches!(*word, "deploying" | "canary-check" | "rolling-out" | "deployed");
+    let is_state =
+        |word: &&str| matches!(*word, "deploying" | "canary-check" | "rolling-out" | "deployed");
     let of_rollout = story.iter().filter_map(|line| line.strip_prefix("rollout/r1 "));
-    let states: Vec<_> = of_rollout.filter_map(|line| line.split(' ').nth(1)).filter(is_state).collect();
+    let states: Vec<_> =
+        of_rollout.filter_map(|line| line.split(' ').nth(1)).filter(is_state).collect();
     assert_eq!(states, ["deploying", "canary-check", "rolling-out", "deployed"]);
     let rollout = world.rollout(id);
     assert_eq!(rollout.plan.sizes(), [1, 2, 3]);
@@ -63,13 +72,25 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
     };
     let others = RoaringBitmap::from_iter(0..6) - &first;
     assert_eq!(world.refused(tell(&others)), "illegal_transition");
-    let both = RolloutAction::AssignTargets { rollout: id, targets: others.clone(), left_out: others };
+    let both =
+        RolloutAction::AssignTargets { rollout: id, targets: others.clone(), left_out: others };
     assert_eq!(world.refused(both), "illegal_transition");
-    assert_eq!(world.judge(id, Verdict::Pass).unwrap_err().code(), "illegal_transition", "nothing was changed");
-    assert_eq!(world.refused(RolloutAction::Promote { rollout: id, force: true, why: Some("now".into()) }), "illegal_transition");
+    assert_eq!(
+        world.judge(id, Verdict::Pass).unwrap_err().code(),
+        "illegal_transition",
+        "nothing was changed"
+    );
+    assert_eq!(
+        world.refused(RolloutAction::Promote { rollout: id, force: true, why: Some("now".into()) }),
+        "illegal_transition"
+    );
     world.ok(tell(&first));
     assert_eq!(world.refused(tell(&first)), "illegal_transition");
-    assert_eq!(world.judge(id, Verdict::Pass).unwrap_err().code(), "illegal_transition", "nothing is healthy");
+    assert_eq!(
+        world.judge(id, Verdict::Pass).unwrap_err().code(),
+        "illegal_transition",
+        "nothing is healthy"
+    );
     world.report(first.min().unwrap(), Some(&release), Progress::Healthy, true);
     world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(id).gate, Gate::Bake);
@@ -85,7 +106,11 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
     // A pass that was reached before the failure was known is late.
     for progress in [Progress::Unhealthy, Progress::Starting] {
         world.report(first.min().unwrap(), Some(&release), progress, false);
-        assert_eq!(world.judge(id, Verdict::Pass).unwrap_err().code(), "illegal_transition", "{progress:?}");
+        assert_eq!(
+            world.judge(id, Verdict::Pass).unwrap_err().code(),
+            "illegal_transition",
+            "{progress:?}"
+        );
     }
     world.report(first.min().unwrap(), Some(&release), Progress::Healthy, true);
     world.judge(id, Verdict::Pass).unwrap();
@@ -95,7 +120,9 @@ fn targets_change_once_in_their_wave_and_only_at_its_start() {
 fn in_place_change_is_refused_beyond_max_unavailable_or_one_zone() {
     let file = with("strategy = \"rolling\"\nmax_unavailable = 2\nspread = \"zone\"");
     let mut file = file;
-    file.service.values_mut().for_each(|service| service.start = crate::pipeline_file::Start::InPlace);
+    file.service
+        .values_mut()
+        .for_each(|service| service.start = crate::pipeline_file::Start::InPlace);
     let (mut world, _) = World::with_fleet(6, FILE);
     world.deployed(1, &file);
     let release = world.release(2, &file);
@@ -128,8 +155,11 @@ fn targets_are_not_changed_while_the_wave_bakes_or_goes_back() {
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let wave = world.wave_targets(id);
     let (first, late) = (wave.min().unwrap(), RoaringBitmap::from([wave.max().unwrap()]));
-    let change =
-        |targets: RoaringBitmap, unreachable| RolloutAction::AssignTargets { rollout: id, targets, left_out: unreachable };
+    let change = |targets: RoaringBitmap, unreachable| RolloutAction::AssignTargets {
+        rollout: id,
+        targets,
+        left_out: unreachable,
+    };
     world.ok(change([first].into(), late.clone()));
     let mut aborted = world.clone();
     aborted.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
@@ -148,16 +178,25 @@ fn rolling_rollout_expands_with_its_second_batch_and_each_batch_has_its_own_dead
     let release = world.release(2, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     let mut change = |targets: &[u32], unreachable: &[u32]| {
-        let (targets, unreachable) = (targets.iter().copied().collect(), unreachable.iter().copied().collect());
+        let (targets, unreachable) =
+            (targets.iter().copied().collect(), unreachable.iter().copied().collect());
         world.ok(RolloutAction::AssignTargets { rollout: id, targets, left_out: unreachable });
         let rollout = world.rollout(id);
         world.ok(rollout.watched_for(Millis(5000)));
-        rollout.sets.changed.iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+        rollout
+            .sets
+            .changed
+            .iter()
+            .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
         (rollout.state, rollout.elapsed)
     };
     assert_eq!(change(&[0], &[]), (RolloutState::Deploying, Millis(0)));
     assert_eq!(change(&[1], &[]), (RolloutState::RollingOut, Millis(0)));
-    assert_eq!(change(&[], &[3]), (RolloutState::RollingOut, Millis(5000)), "nothing began to change");
+    assert_eq!(
+        change(&[], &[3]),
+        (RolloutState::RollingOut, Millis(5000)),
+        "nothing began to change"
+    );
     assert_eq!(change(&[2], &[]), (RolloutState::RollingOut, Millis(0)));
 }
 
@@ -167,10 +206,16 @@ fn wave_without_a_bake_is_followed_by_the_next_at_once() {
     let release = world.release(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
-    world.wave_targets(id).iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+    world
+        .wave_targets(id)
+        .iter()
+        .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     world.judge(id, Verdict::Pass).unwrap();
     let rollout = world.rollout(id);
-    assert_eq!((rollout.wave, rollout.gate, rollout.state), (1, Gate::Convergence, RolloutState::RollingOut));
+    assert_eq!(
+        (rollout.wave, rollout.gate, rollout.state),
+        (1, Gate::Convergence, RolloutState::RollingOut)
+    );
 }
 
 #[test]
@@ -181,24 +226,46 @@ fn paused_rollout_refuses_steps_until_resumed_or_promoted() {
     assert_eq!(world.refused(RolloutAction::Resume { rollout: id }), "illegal_transition");
     world.ok(RolloutAction::Pause { rollout: id, why: Some("lunch".into()) });
     let targets = world.wave_targets(id);
-    let tell = RolloutAction::AssignTargets { rollout: id, targets, left_out: RoaringBitmap::new() };
+    let tell =
+        RolloutAction::AssignTargets { rollout: id, targets, left_out: RoaringBitmap::new() };
     assert_eq!(world.refused(tell), "illegal_transition");
     world.ok(RolloutAction::Resume { rollout: id });
     world.change_wave(id);
-    world.wave_targets(id).iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+    world
+        .wave_targets(id)
+        .iter()
+        .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     world.ok(RolloutAction::Pause { rollout: id, why: Some("tea".into()) });
     assert_eq!(world.judge(id, Verdict::Pass).unwrap_err().code(), "illegal_transition");
     world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("it is fine".into()) });
     let rollout = world.rollout(id);
     assert!(rollout.paused.is_none() && rollout.state == RolloutState::CanaryCheck);
     assert_eq!(
-        world.refused(RolloutAction::RecordElapsed { rollout: id, wave: 1, step: 1, targets_assigned: 1, elapsed: Millis(1) }),
+        world.refused(RolloutAction::RecordElapsed {
+            rollout: id,
+            wave: 1,
+            step: 1,
+            targets_assigned: 1,
+            elapsed: Millis(1)
+        }),
         "illegal_transition"
     );
-    let watched = RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 1, targets_assigned: 1, elapsed: Millis(5000) };
+    let watched = RolloutAction::RecordElapsed {
+        rollout: id,
+        wave: 0,
+        step: 1,
+        targets_assigned: 1,
+        elapsed: Millis(5000),
+    };
     world.ok(watched.clone());
     world.ok(watched);
-    let back = RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 1, targets_assigned: 1, elapsed: Millis(4000) };
+    let back = RolloutAction::RecordElapsed {
+        rollout: id,
+        wave: 0,
+        step: 1,
+        targets_assigned: 1,
+        elapsed: Millis(4000),
+    };
     assert_eq!(world.refused(back), "illegal_transition");
 }
 
@@ -215,7 +282,11 @@ fn chunk_in_which_only_former_assignments_change_is_written_once() {
 
     world.tables.delete::<RolloutTargets>(&chunk).unwrap();
     world.store(rollout);
-    assert_eq!(world.tables.get::<RolloutTargets>(&chunk).unwrap(), None, "nothing changed, so nothing is written");
+    assert_eq!(
+        world.tables.get::<RolloutTargets>(&chunk).unwrap(),
+        None,
+        "nothing changed, so nothing is written"
+    );
 }
 
 #[test]
@@ -225,10 +296,14 @@ fn rollout_publishes_which_targets_it_plans_and_changes() {
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
     let chunk = key(id.0).then(0_u32);
-    for change in
-        [Change::RolloutPlanTargets(Arc::new(world.get(chunk.clone()))), Change::RolloutTargets(Arc::new(world.get(chunk)))]
-    {
-        assert!(world.applied.iter().any(|applied| applied.changes.contains(&change)), "{change:?}");
+    for change in [
+        Change::RolloutPlanTargets(Arc::new(world.get(chunk.clone()))),
+        Change::RolloutTargets(Arc::new(world.get(chunk))),
+    ] {
+        assert!(
+            world.applied.iter().any(|applied| applied.changes.contains(&change)),
+            "{change:?}"
+        );
     }
 }
 
@@ -247,9 +322,13 @@ fn rollout_that_has_not_begun_is_read_from_one_record() {
 fn second_rollout_waits_and_a_third_replaces_it() {
     let (mut world, file) = World::with_fleet(3, FILE);
     let releases: Vec<_> = (1..=3).map(|number| world.release(number, &file)).collect();
-    let ids: Vec<_> = releases.iter().map(|release| world.start(release, Purpose::Deploy).unwrap()).collect();
+    let ids: Vec<_> =
+        releases.iter().map(|release| world.start(release, Purpose::Deploy).unwrap()).collect();
     assert_eq!(world.rollout(ids[1]).state, RolloutState::Canceled, "a newer one takes its place");
-    assert_eq!((world.rollout(ids[2]).state, world.deployment().next), (RolloutState::Blocked, Some(ids[2])));
+    assert_eq!(
+        (world.rollout(ids[2]).state, world.deployment().next),
+        (RolloutState::Blocked, Some(ids[2]))
+    );
     let early = world.plan(ids[2]);
     assert_eq!(world.refused(early.clone()), "held");
     world.complete(ids[0]);
@@ -268,7 +347,10 @@ fn a_freeze_blocks_and_what_waited_is_not_followed_by_something_older() {
     world.ok(freeze("holiday"));
     let waits = world.start(&old, Purpose::Deploy).unwrap();
     let blocked = world.rollout(waits).head.blocked;
-    assert!(matches!(&blocked, Some(BlockReason::Frozen(freeze)) if freeze.why == "holiday"), "{blocked:?}");
+    assert!(
+        matches!(&blocked, Some(BlockReason::Frozen(freeze)) if freeze.why == "holiday"),
+        "{blocked:?}"
+    );
     let plan = world.plan(waits);
     assert_eq!(world.refused(plan), "frozen");
     world.ok(EnvironmentAction::Unfreeze { name: name(PRODUCTION) });
@@ -291,7 +373,11 @@ fn blocked_rollout_is_canceled_when_its_release_is_quarantined() {
     super::waits::miss_deadline(&mut world, first);
     world.ok(RolloutAction::FinishRollback { rollout: first, unreachable: RoaringBitmap::new() });
     world.begin(second);
-    assert_eq!(world.rollout(second).state, RolloutState::Canceled, "the release is quarantined meanwhile");
+    assert_eq!(
+        world.rollout(second).state,
+        RolloutState::Canceled,
+        "the release is quarantined meanwhile"
+    );
     assert_eq!(world.deployment().next, None);
 }
 
@@ -304,7 +390,10 @@ fn each_wave_waits_is_active_passes_or_fails() {
     let waves = |world: &World| [0, 1, 2].map(|wave| world.rollout(id).wave_status(wave));
     assert_eq!(waves(&world), [Active, Waiting, Waiting]);
     world.change_wave(id);
-    world.wave_targets(id).iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+    world
+        .wave_targets(id)
+        .iter()
+        .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     (0..2).for_each(|_| drop(world.judge(id, Verdict::Pass).unwrap()));
     assert_eq!(waves(&world), [Passed, Active, Waiting]);
     let (mut failed, mut aborted) = (world.clone(), world.clone());
@@ -335,7 +424,10 @@ fn wave_of_an_irreversible_release_is_failed_only_until_a_person_goes_on() {
     assert_eq!(first(&resumed), Active);
     world.ok(RolloutAction::Promote { rollout: id, force: true, why: Some("known".into()) });
     assert_eq!(first(&world), Active);
-    world.wave_targets(id).iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+    world
+        .wave_targets(id)
+        .iter()
+        .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     world.complete(id);
     assert_eq!(first(&world), Passed);
 }
@@ -350,29 +442,49 @@ fn policy_limits_hold_whatever_strategy_the_file_names() {
         ..PolicyLimits::default()
     };
     let zero = PolicyLimits { max_first_wave: Some(Amount::Count(0)), ..policy.clone() };
-    let create = |policy| EnvironmentAction::Create { name: name("strict"), selector: Default::default(), policy };
+    let create = |policy| EnvironmentAction::Create {
+        name: name("strict"),
+        selector: Default::default(),
+        policy,
+    };
     assert_eq!(world.refused(create(zero)), "invalid");
     world.ok(create(policy.clone()));
     assert_eq!(world.refused(create(policy)), "exists");
-    for deploy in ["strategy = \"rolling\"", "waves = [\"50%\", \"100%\"]", "waves = [1, \"100%\"]"] {
-        let text = FILE.replace("production", "strict").replace("waves = [1, \"50%\", \"100%\"]\n", "");
+    for deploy in ["strategy = \"rolling\"", "waves = [\"50%\", \"100%\"]", "waves = [1, \"100%\"]"]
+    {
+        let text =
+            FILE.replace("production", "strict").replace("waves = [1, \"50%\", \"100%\"]\n", "");
         let file = PipelineFile::parse(&format!("{text}{deploy}\n")).unwrap();
         let release = world.release(deploy.len() as u8, &file);
         let planned = planned(&world.tables, &name("strict"), &release, Purpose::Deploy).unwrap();
         assert_eq!(planned.plan.waves[0].targets.len(), 1, "{deploy}");
-        assert!(planned.plan.waves.len() > 1 && planned.settings.bake == Millis(60_000) && planned.settings.canary, "{deploy}");
+        assert!(
+            planned.plan.waves.len() > 1
+                && planned.settings.bake == Millis(60_000)
+                && planned.settings.canary,
+            "{deploy}"
+        );
     }
 }
 
 #[test]
 fn policy_changes_no_plan_whose_first_wave_is_within_it() {
-    for (most, deploy, first, canary) in [(5, "waves = [1, \"100%\"]", 1, true), (10, "strategy = \"rolling\"", 10, false)] {
+    for (most, deploy, first, canary) in
+        [(5, "waves = [1, \"100%\"]", 1, true), (10, "strategy = \"rolling\"", 10, false)]
+    {
         let (mut world, _) = World::with_fleet(10, FILE);
-        let edit = EnvironmentEdit { max_first_wave: Some(Amount::Count(most)), ..EnvironmentEdit::default() };
+        let edit = EnvironmentEdit {
+            max_first_wave: Some(Amount::Count(most)),
+            ..EnvironmentEdit::default()
+        };
         world.ok(EnvironmentAction::Edit { name: name(PRODUCTION), edit });
         let release = world.release(1, &with(deploy));
         let planned = planned(&world.tables, &name(PRODUCTION), &release, Purpose::Deploy).unwrap();
-        assert_eq!((planned.plan.waves[0].targets.len(), planned.settings.canary), (first, canary), "{deploy}");
+        assert_eq!(
+            (planned.plan.waves[0].targets.len(), planned.settings.canary),
+            (first, canary),
+            "{deploy}"
+        );
     }
 }
 
@@ -382,8 +494,14 @@ fn redeploy_of_the_same_release_waits_for_reports_that_answer_it() {
     let release = world.deployed(1, &file);
     let id = world.start(&release, Purpose::Deploy).unwrap();
     world.change_wave(id);
-    assert!(world.rollout(id).sets.healthy.is_empty(), "what they said before is not about this rollout");
-    world.wave_targets(id).iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+    assert!(
+        world.rollout(id).sets.healthy.is_empty(),
+        "what they said before is not about this rollout"
+    );
+    world
+        .wave_targets(id)
+        .iter()
+        .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     assert_eq!(world.rollout(id).sets.healthy, world.rollout(id).sets.changed);
 }
 
@@ -437,16 +555,29 @@ fn report_that_is_not_newer_for_its_agent_changes_nothing() {
     };
     let by = |agent: &str, incarnation, sequence, progress| {
         let origin = ReportOrigin { agent: AgentId(agent.to_owned()), incarnation, sequence };
-        FleetAction::RecordReports { targets: vec![TargetReports { target: 0, origin, reports: vec![report(progress)] }] }
+        FleetAction::RecordReports {
+            targets: vec![TargetReports { target: 0, origin, reports: vec![report(progress)] }],
+        }
     };
     world.ok(by("a", 1, 7, Progress::Healthy));
-    for late in [by("a", 1, 6, Progress::Failed), by("a", 1, 7, Progress::Failed), by("a", 0, 99, Progress::Failed)] {
+    for late in [
+        by("a", 1, 6, Progress::Failed),
+        by("a", 1, 7, Progress::Failed),
+        by("a", 0, 99, Progress::Failed),
+    ] {
         world.ok(late);
         let rollout = world.rollout(id);
-        assert!(rollout.sets.healthy.contains(0) && rollout.sets.failed.is_empty(), "{:?}", rollout.sets);
+        assert!(
+            rollout.sets.healthy.contains(0) && rollout.sets.failed.is_empty(),
+            "{:?}",
+            rollout.sets
+        );
     }
     world.ok(by("a", 2, 1, Progress::Failed));
-    assert!(world.rollout(id).sets.failed.contains(0), "an agent that was started again says newer things");
+    assert!(
+        world.rollout(id).sets.failed.contains(0),
+        "an agent that was started again says newer things"
+    );
     world.ok(by("b", 1, 1, Progress::Healthy));
     assert!(world.rollout(id).sets.healthy.contains(0), "another agent took its place");
 }

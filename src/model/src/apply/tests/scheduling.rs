@@ -7,7 +7,9 @@ use crate::{
         testing::{FILE, World, artifact, name, phase_record, request},
         tests::builds::take,
     },
-    build::{Build, BuildState, Cause, Phase, Resources, Runner, Verification, messages::RunnerInfo},
+    build::{
+        Build, BuildState, Cause, Phase, Resources, Runner, Verification, messages::RunnerInfo,
+    },
     command::{BuildAction, FleetAction, PipelineAction},
     event::Subject,
     ids::{BuildId, PipelineName},
@@ -20,11 +22,17 @@ use crate::{
 };
 
 fn edit(scheduling: SchedulingEdit) -> PipelineAction {
-    PipelineAction::Edit { name: name("shop"), edit: PipelineEdit { scheduling: scheduling.into(), ..PipelineEdit::default() } }
+    PipelineAction::Edit {
+        name: name("shop"),
+        edit: PipelineEdit { scheduling: scheduling.into(), ..PipelineEdit::default() },
+    }
 }
 
 fn cron(expression: &str) -> PipelineAction {
-    edit(SchedulingEdit { cron: Some(Cron { expression: expression.into(), ..Cron::default() }), ..SchedulingEdit::default() })
+    edit(SchedulingEdit {
+        cron: Some(Cron { expression: expression.into(), ..Cron::default() }),
+        ..SchedulingEdit::default()
+    })
 }
 
 /// Requests the first commit again. None if that is refused.
@@ -33,7 +41,9 @@ fn repeat(world: &mut World, because: Cause) -> Option<BuildId> {
     if let BuildAction::Request { cause, again, .. } = &mut action {
         (*cause, *again) = (because, true);
     }
-    let Subject::Build(id) = world.try_apply(action).ok()?.outcome.subject else { panic!("not a build") };
+    let Subject::Build(id) = world.try_apply(action).ok()?.outcome.subject else {
+        panic!("not a build")
+    };
     Some(id)
 }
 
@@ -50,7 +60,9 @@ fn scheduled_time_starts_one_build_whoever_asks_and_deploys_nothing() {
     let pushed = world.request(1);
     assert_ne!(pushed, build);
     world.ok(BuildAction::Cancel { build, why: None });
-    let Subject::Build(retried) = world.ok(BuildAction::Retry { build }).outcome.subject else { panic!("not a build") };
+    let Subject::Build(retried) = world.ok(BuildAction::Retry { build }).outcome.subject else {
+        panic!("not a build")
+    };
     world.built(retried, 1, &file);
     assert!(world.rollouts().is_empty());
     world.built(pushed, 1, &file);
@@ -79,7 +91,11 @@ fn scheduled_time_is_served_from_its_first_millisecond() {
 fn scheduling_with_a_malformed_ref_or_too_many_branches_is_refused() {
     let (mut world, _) = World::with_fleet(0, FILE);
     let daily = |git_ref: &str| {
-        let cron = Some(Cron { expression: "@daily".into(), git_ref: Some(git_ref.into()), ..Cron::default() });
+        let cron = Some(Cron {
+            expression: "@daily".into(),
+            git_ref: Some(git_ref.into()),
+            ..Cron::default()
+        });
         edit(SchedulingEdit { cron, ..SchedulingEdit::default() })
     };
     let hotfix = |count: usize| {
@@ -97,13 +113,17 @@ fn verification_stands_in_for_no_build_and_is_not_superseded() {
     let (mut world, file) = World::with_fleet(1, FILE);
     let build = world.request(1);
     world.built(build, 1, &file);
-    let cause = Cause::Verify(Verification { build, artifact: artifact(1).digest, runner: None }.into());
+    let cause =
+        Cause::Verify(Verification { build, artifact: artifact(1).digest, runner: None }.into());
     let second = repeat(&mut world, cause.clone()).unwrap();
     assert_eq!(world.request(1), build);
     world.request(2);
     assert_eq!(world.get::<Build>(key(second.0)).state, BuildState::Queued);
     world.ok(BuildAction::Cancel { build: second, why: None });
-    let Subject::Build(third) = world.ok(BuildAction::Retry { build: second }).outcome.subject else { panic!("not a build") };
+    let Subject::Build(third) = world.ok(BuildAction::Retry { build: second }).outcome.subject
+    else {
+        panic!("not a build")
+    };
     assert_eq!(world.get::<Build>(key(third.0)).cause, cause);
 }
 
@@ -112,14 +132,22 @@ fn verification_passes_only_with_the_same_artifact_and_makes_no_release() {
     let (mut world, file) = World::with_fleet(0, FILE);
     let first = world.request(1);
     world.built(first, 1, &file);
-    let cause = Cause::Verify(Verification { build: first, artifact: artifact(1).digest, runner: None }.into());
+    let cause = Cause::Verify(
+        Verification { build: first, artifact: artifact(1).digest, runner: None }.into(),
+    );
     for (made, state) in [(1, BuildState::Passed), (2, BuildState::BuildFailed)] {
         let build = repeat(&mut world, cause.clone()).unwrap();
         take(&mut world, build, 1);
         for phase in Phase::ALL {
             world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
         }
-        world.ok(BuildAction::Succeed { build, attempt: 1, artifact: artifact(made), file: Box::new(file.clone()), log: None });
+        world.ok(BuildAction::Succeed {
+            build,
+            attempt: 1,
+            artifact: artifact(made),
+            file: Box::new(file.clone()),
+            log: None,
+        });
         let ended: Build = world.get(key(build.0));
         assert_eq!((ended.state, ended.release), (state, None));
     }
@@ -141,13 +169,21 @@ fn runner_that_is_drained_or_lacks_a_label_is_assigned_nothing() {
     world.ok(assign);
     assert_eq!(world.refused(FleetAction::RemoveRunner { name: name("r1") }), "runner_in_use");
     let hotfix = Some(["a*b".to_owned()].into());
-    assert_eq!(world.refused(edit(SchedulingEdit { hotfix, ..SchedulingEdit::default() })), "invalid");
+    assert_eq!(
+        world.refused(edit(SchedulingEdit { hotfix, ..SchedulingEdit::default() })),
+        "invalid"
+    );
 }
 
 #[test]
 fn edit_of_a_runner_replaces_its_labels_and_keeps_what_it_registered() {
     let mut world = World::new();
-    let info = RunnerInfo { resources: Resources::default(), arch: "riscv64".into(), is_pooled: true, is_launcher: false };
+    let info = RunnerInfo {
+        resources: Resources::default(),
+        arch: "riscv64".into(),
+        is_pooled: true,
+        is_launcher: false,
+    };
     world.ok(FleetAction::RegisterRunner { name: name("r1"), info });
     for label in ["gpu", "ssd"] {
         let labels = Some(BTreeMap::from([(label.to_owned(), "yes".to_owned())]));
@@ -162,11 +198,17 @@ fn edit_of_a_runner_replaces_its_labels_and_keeps_what_it_registered() {
 fn runner_remembers_the_32_pipelines_that_it_built_last() {
     for (others, oldest) in [(31_u64, 0), (32, 1)] {
         let (mut world, _) = World::with_fleet(0, FILE);
-        let recent = (0..others).map(|number| (name::<PipelineName>(&format!("p{number}")), Timestamp(number))).collect();
+        let recent = (0..others)
+            .map(|number| (name::<PipelineName>(&format!("p{number}")), Timestamp(number)))
+            .collect();
         world.put(&Runner { recent, ..world.get(key("r1")) });
         let build = world.request(1);
         world.ok(BuildAction::Assign { build, runner: name("r1") });
         let recent = world.get::<Runner>(key("r1")).recent;
-        assert_eq!((recent.len(), recent.into_values().min()), (32, Some(Timestamp(oldest))), "{others}");
+        assert_eq!(
+            (recent.len(), recent.into_values().min()),
+            (32, Some(Timestamp(oldest))),
+            "{others}"
+        );
     }
 }

@@ -56,6 +56,10 @@ fn cluster_from_before_the_index_selects_targets_that_it_lacks() {
     world.ok(FleetAction::Join { info: labeled(1, "database") });
     world.ok(FleetAction::Join { info: labeled(2, "web") });
 
-    world.ok(EnvironmentAction::Create { name: name("web"), selector: labeled(0, "web").labels, policy: Default::default() });
+    world.ok(EnvironmentAction::Create {
+        name: name("web"),
+        selector: labeled(0, "web").labels,
+        policy: Default::default(),
+    });
     assert_eq!(members(&world.tables, &name("web")).unwrap(), [0, 2].into());
 }

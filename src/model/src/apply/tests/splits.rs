@@ -1,4 +1,5 @@
-//! How traffic moves during a rollout: with each step, and back when the release fails, is suspect or is aborted.
+//! How traffic moves during a rollout: with each step, and back when the release fails, is suspect
+//! or is aborted.
 
 use swell_analysis::Weight;
 
@@ -12,7 +13,8 @@ use crate::{
     pipeline_file::{PipelineFile, Sticky},
     rejection::Rejection,
     rollout::{
-        Gate, PauseReason, Purpose, RolloutHead, RolloutState, Split, SplitPhase, Verdict, WaitReason, assignment::desired,
+        Gate, PauseReason, Purpose, RolloutHead, RolloutState, Split, SplitPhase, Verdict,
+        WaitReason, assignment::desired,
     },
     tables::key,
     units::Millis,
@@ -89,14 +91,22 @@ impl SecondDeploy {
 
     /// The release that `target` keeps running beside its own.
     pub fn beside(&self, target: u32) -> Option<ReleaseId> {
-        let desired = desired(&self.world.tables, &self.world.get(key(target)), self.world.index).unwrap();
+        let desired =
+            desired(&self.world.tables, &self.world.get(key(target)), self.world.index).unwrap();
         desired.deployments.into_values().next()?.beside.map(|beside| beside.release)
     }
 
     /// Asks for a rollback to `release`, which then waits for its plan.
     pub fn ask_rollback(&mut self, release: ReleaseId) -> RolloutId {
         let (environment, purpose) = (name("production"), Purpose::Rollback);
-        self.world.ok(RolloutAction::Create { environment, release, purpose, why: None, if_plan: None, force: false });
+        self.world.ok(RolloutAction::Create {
+            environment,
+            release,
+            purpose,
+            why: None,
+            if_plan: None,
+            force: false,
+        });
         self.world.deployment().rollback.unwrap()
     }
 }
@@ -121,7 +131,15 @@ fn new_release_gets_no_traffic_until_its_wave_is_healthy_and_all_after_the_last_
     }
     assert_eq!(seen, ["0%", "5%", "5%", "25%", "25%", "50%", "100%"]);
     assert_eq!(deploy.head().state, RolloutState::Deployed);
-    assert_eq!(deploy.world.story().iter().filter(|event| event.contains("rollout.traffic-shifted")).count(), 4);
+    assert_eq!(
+        deploy
+            .world
+            .story()
+            .iter()
+            .filter(|event| event.contains("rollout.traffic-shifted"))
+            .count(),
+        4
+    );
 }
 
 #[test]
@@ -150,7 +168,11 @@ fn traffic_is_never_raised_above_the_share_of_healthy_targets() {
 fn forced_promotion_gives_no_traffic_to_a_release_that_is_healthy_nowhere() {
     let mut deploy = second_deploy(4, "");
     deploy.world.change_wave(deploy.id);
-    deploy.world.ok(RolloutAction::Promote { rollout: deploy.id, force: true, why: Some("no time".into()) });
+    deploy.world.ok(RolloutAction::Promote {
+        rollout: deploy.id,
+        force: true,
+        why: Some("no time".into()),
+    });
     assert_eq!((deploy.head().gate, deploy.traffic().as_str()), (Gate::Bake, "0%"));
 }
 
@@ -191,9 +213,19 @@ fn failing_verdict_and_abort_take_the_traffic_in_their_own_command_before_any_ta
             Some(gate) => deploy.verdict(gate, Verdict::Fail).unwrap(),
             None => deploy.world.ok(abort(deploy.id)),
         };
-        assert_eq!((shifts(&applied), deploy.split().phase), (1, SplitPhase::Withdrawn), "{gate:?}");
-        assert_eq!((deploy.head().state, deploy.head().pending), (RolloutState::RollingBack, Vec::new()));
-        assert_eq!((deploy.world.assigned(canary), deploy.beside(canary)), (Some(deploy.new.clone()), Some(deploy.old.clone())));
+        assert_eq!(
+            (shifts(&applied), deploy.split().phase),
+            (1, SplitPhase::Withdrawn),
+            "{gate:?}"
+        );
+        assert_eq!(
+            (deploy.head().state, deploy.head().pending),
+            (RolloutState::RollingBack, Vec::new())
+        );
+        assert_eq!(
+            (deploy.world.assigned(canary), deploy.beside(canary)),
+            (Some(deploy.new.clone()), Some(deploy.old.clone()))
+        );
     }
 }
 
@@ -204,25 +236,42 @@ fn failed_release_stays_without_traffic_until_the_next_deploy() {
     deploy.verdict(Gate::Analysis, Verdict::Fail).unwrap();
     deploy.world.ok(RolloutAction::RevertTargets { rollout: id, targets: canaries.clone() });
     deploy.world.ok(RolloutAction::FinishRollback { rollout: id, unreachable: canaries });
-    deploy.world.ok(EnvironmentAction::StopWarmRelease { name: name("production"), pipeline: name("shop"), rollout: id });
-    assert_eq!((deploy.head().state, deploy.split().idle_release()), (RolloutState::RolledBack, Some(&deploy.new)));
+    deploy.world.ok(EnvironmentAction::StopWarmRelease {
+        name: name("production"),
+        pipeline: name("shop"),
+        rollout: id,
+    });
+    assert_eq!(
+        (deploy.head().state, deploy.split().idle_release()),
+        (RolloutState::RolledBack, Some(&deploy.new))
+    );
     let mended = deploy.world.release(3, &PipelineFile::parse(FILE).unwrap());
     deploy.world.start(&mended, Purpose::Deploy).unwrap();
-    assert_eq!((deploy.split().old, deploy.split().new, deploy.split().weight()), (deploy.old.clone(), mended, Weight::ZERO));
+    assert_eq!(
+        (deploy.split().old, deploy.split().new, deploy.split().weight()),
+        (deploy.old.clone(), mended, Weight::ZERO)
+    );
 }
 
 #[test]
 fn only_changed_targets_keep_the_old_release_beside_the_new_one_and_only_its_http_services() {
-    let text = format!("{}\n[service.worker]\ncommand = ['bin/worker']", text("waves = [1, '100%']"));
+    let text =
+        format!("{}\n[service.worker]\ncommand = ['bin/worker']", text("waves = [1, '100%']"));
     let mut deploy = SecondDeploy::in_world(World::with_fleet(2, FILE).0, &text);
     let canary = deploy.world.wave_targets(deploy.id).min().unwrap();
     assert_eq!(deploy.beside(canary), None);
     deploy.converge();
-    assert_eq!([deploy.beside(canary), deploy.beside(1 - canary)], [Some(deploy.old.clone()), None]);
+    assert_eq!(
+        [deploy.beside(canary), deploy.beside(1 - canary)],
+        [Some(deploy.old.clone()), None]
+    );
     assert_eq!(deploy.split().beside(&deploy.new).unwrap().services, [name("web")].into());
     deploy.world.ok(abort(deploy.id));
     deploy.world.ok(RolloutAction::RevertTargets { rollout: deploy.id, targets: set([canary]) });
-    assert_eq!((deploy.world.assigned(canary), deploy.beside(canary)), (Some(deploy.old.clone()), None));
+    assert_eq!(
+        (deploy.world.assigned(canary), deploy.beside(canary)),
+        (Some(deploy.old.clone()), None)
+    );
 }
 
 #[test]
@@ -230,8 +279,14 @@ fn bake_passes_only_after_its_checks() {
     let mut deploy = baking("gates = [{ prometheus = 'up', above = 0 }]");
     for check in [Gate::Prometheus(0), Gate::Analysis] {
         let waiting = decide_at(&deploy.world, deploy.id, Millis::from_secs(LATE));
-        assert!(matches!(waits(&waiting), WaitReason::Checks { gates } if gates.contains(&check)), "{waiting:?}");
-        assert_eq!(deploy.verdict(Gate::Bake, Verdict::Pass).unwrap_err().code(), "illegal_transition");
+        assert!(
+            matches!(waits(&waiting), WaitReason::Checks { gates } if gates.contains(&check)),
+            "{waiting:?}"
+        );
+        assert_eq!(
+            deploy.verdict(Gate::Bake, Verdict::Pass).unwrap_err().code(),
+            "illegal_transition"
+        );
         deploy.verdict(check, Verdict::Pass).unwrap();
     }
     deploy.world.ok(decide_at(&deploy.world, deploy.id, Millis::from_secs(LATE)).action.unwrap());
@@ -244,14 +299,29 @@ fn verdict_that_is_repeated_or_about_another_step_changes_nothing() {
     deploy.converge();
     let first_bake = deploy.head();
     deploy.verdict(Gate::Analysis, Verdict::Pass).unwrap();
-    for (gate, verdict) in [(Gate::Analysis, Verdict::Pass), (Gate::Analysis, Verdict::Suspect), (Gate::Http(0), Verdict::Fail)] {
-        assert_eq!(deploy.verdict(gate, verdict).unwrap_err().code(), "illegal_transition", "{gate:?} {verdict:?}");
+    for (gate, verdict) in [
+        (Gate::Analysis, Verdict::Pass),
+        (Gate::Analysis, Verdict::Suspect),
+        (Gate::Http(0), Verdict::Fail),
+    ] {
+        assert_eq!(
+            deploy.verdict(gate, verdict).unwrap_err().code(),
+            "illegal_transition",
+            "{gate:?} {verdict:?}"
+        );
     }
     deploy.pass();
-    assert_eq!((deploy.head().wave, deploy.head().gate), (first_bake.wave, Gate::Bake), "the same wave bakes again");
+    assert_eq!(
+        (deploy.head().wave, deploy.head().gate),
+        (first_bake.wave, Gate::Bake),
+        "the same wave bakes again"
+    );
     for gate in [Gate::Analysis, Gate::Bake] {
         for verdict in [Verdict::Pass, Verdict::Fail, Verdict::Suspect, Verdict::Inconclusive] {
-            assert_eq!(deploy.world.refused(first_bake.verdict_of(gate, verdict, evidence(verdict))), "illegal_transition");
+            assert_eq!(
+                deploy.world.refused(first_bake.verdict_of(gate, verdict, evidence(verdict))),
+                "illegal_transition"
+            );
         }
     }
     assert_eq!(deploy.world.refused(first_bake.watched_for(Millis(9000))), "illegal_transition");
@@ -265,9 +335,15 @@ fn next_round_keeps_the_traffic_and_begins_once() {
     deploy.world.ok(begin.clone());
     assert_eq!(deploy.world.refused(begin), "illegal_transition");
     let split = deploy.split();
-    assert_eq!((split.rounds, split.at_gateway("").round.unwrap().first, deploy.traffic().as_str()), (2, 1, "5%"));
+    assert_eq!(
+        (split.rounds, split.at_gateway("").round.unwrap().first, deploy.traffic().as_str()),
+        (2, 1, "5%")
+    );
     deploy.world.ok(abort(deploy.id));
-    assert_eq!(deploy.world.refused(RolloutAction::BeginRound { rollout: deploy.id, after: 2 }), "illegal_transition");
+    assert_eq!(
+        deploy.world.refused(RolloutAction::BeginRound { rollout: deploy.id, after: 2 }),
+        "illegal_transition"
+    );
 }
 
 #[test]
@@ -278,11 +354,20 @@ fn suspect_release_loses_its_traffic_and_resuming_repeats_the_step_with_all_of_i
     deploy.verdict(Gate::Analysis, Verdict::Suspect).unwrap();
     assert!(matches!(deploy.pause_reason(), Some(PauseReason::Suspect(_))));
     assert_eq!((deploy.traffic().as_str(), deploy.world.deployment().quarantined.len()), ("0%", 0));
-    assert_eq!(deploy.verdict(Gate::Analysis, Verdict::Pass).unwrap_err().code(), "illegal_transition");
+    assert_eq!(
+        deploy.verdict(Gate::Analysis, Verdict::Pass).unwrap_err().code(),
+        "illegal_transition"
+    );
     deploy.world.ok(RolloutAction::Resume { rollout: deploy.id });
     let head = deploy.head();
-    assert_eq!((head.paused, head.elapsed, head.pending), (None, Millis(0), vec![Gate::Analysis, Gate::Prometheus(0)]));
-    assert_eq!((deploy.traffic().as_str(), deploy.split().at_gateway("").round.unwrap().first), ("5%", 2));
+    assert_eq!(
+        (head.paused, head.elapsed, head.pending),
+        (None, Millis(0), vec![Gate::Analysis, Gate::Prometheus(0)])
+    );
+    assert_eq!(
+        (deploy.traffic().as_str(), deploy.split().at_gateway("").round.unwrap().first),
+        ("5%", 2)
+    );
 }
 
 #[test]
@@ -292,7 +377,10 @@ fn release_that_could_not_be_judged_keeps_its_traffic_and_is_measured_anew_when_
     assert!(matches!(deploy.pause_reason(), Some(PauseReason::Inconclusive(_))));
     assert_eq!(deploy.traffic(), "5%");
     deploy.world.ok(RolloutAction::Resume { rollout: deploy.id });
-    assert_eq!((deploy.pause_reason(), deploy.split().at_gateway("").round.unwrap().first), (None, 2));
+    assert_eq!(
+        (deploy.pause_reason(), deploy.split().at_gateway("").round.unwrap().first),
+        (None, 2)
+    );
 }
 
 #[test]
@@ -301,7 +389,11 @@ fn promotion_passes_a_suspect_or_unjudged_step_and_gives_the_release_its_traffic
         let mut deploy = baking("");
         deploy.verdict(Gate::Analysis, verdict).unwrap();
         deploy.world.ok(RolloutAction::Promote { rollout: deploy.id, force: false, why: None });
-        assert_eq!((deploy.pause_reason(), deploy.head().wave, deploy.traffic().as_str()), (None, 1, "5%"), "{verdict:?}");
+        assert_eq!(
+            (deploy.pause_reason(), deploy.head().wave, deploy.traffic().as_str()),
+            (None, 1, "5%"),
+            "{verdict:?}"
+        );
     }
 }
 
@@ -337,7 +429,10 @@ fn rollback_takes_the_traffic_from_a_release_on_trial_when_it_is_asked_for() {
     assert_eq!(deploy.traffic(), "0%");
     deploy.world.begin(back);
     deploy.world.complete(back);
-    assert_eq!((deploy.head().state, deploy.split().idle_release()), (RolloutState::Preempted, Some(&deploy.new)));
+    assert_eq!(
+        (deploy.head().state, deploy.split().idle_release()),
+        (RolloutState::Preempted, Some(&deploy.new))
+    );
 }
 
 #[test]
@@ -346,7 +441,10 @@ fn rollout_gets_its_traffic_back_when_a_rollback_is_canceled_before_it_starts() 
     let back = deploy.ask_rollback(deploy.old.clone());
     deploy.world.ok(abort(back));
     deploy.world.ok(decide_at(&deploy.world, deploy.id, Millis(0)).action.unwrap());
-    assert_eq!((deploy.traffic().as_str(), deploy.split().at_gateway("").round.unwrap().first), ("5%", 2));
+    assert_eq!(
+        (deploy.traffic().as_str(), deploy.split().at_gateway("").round.unwrap().first),
+        ("5%", 2)
+    );
 }
 
 #[test]
@@ -354,10 +452,17 @@ fn each_rollout_places_users_anew_and_admits_testers_only_while_it_runs() {
     let mut deploy = baking("sticky = { header = 'x-user-id' }");
     let first = deploy.split();
     assert_eq!(first.sticky, Some(Sticky::Header("x-user-id".into())));
-    assert_ne!(first.preview_token().unwrap(), hex::encode(first.salt()), "testers do not learn the salt");
+    assert_ne!(
+        first.preview_token().unwrap(),
+        hex::encode(first.salt()),
+        "testers do not learn the salt"
+    );
     deploy.world.complete(deploy.id);
     assert_eq!((deploy.split().salt(), deploy.split().preview_token()), (first.salt(), None));
     let next = deploy.world.release(3, &PipelineFile::parse(FILE).unwrap());
     deploy.world.start(&next, Purpose::Deploy).unwrap();
-    assert!(deploy.split().salt() != first.salt() && deploy.split().preview_token() != first.preview_token());
+    assert!(
+        deploy.split().salt() != first.salt()
+            && deploy.split().preview_token() != first.preview_token()
+    );
 }

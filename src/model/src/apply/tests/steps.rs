@@ -18,10 +18,15 @@ use crate::{
 /// A wave as its size and its steps, each with its traffic and its checks.
 fn shown(wave: &PlannedWave) -> String {
     let step = |step: &Step| {
-        let checks: String = step.checks.iter().map(|check| format!(" +{}", check.name())).collect();
+        let checks: String =
+            step.checks.iter().map(|check| format!(" +{}", check.name())).collect();
         format!("{} {}{checks}", step.gate.name(), step.weight)
     };
-    format!("{}: {}", wave.targets.len(), wave.steps.iter().map(step).collect::<Vec<_>>().join(", "))
+    format!(
+        "{}: {}",
+        wave.targets.len(),
+        wave.steps.iter().map(step).collect::<Vec<_>>().join(", ")
+    )
 }
 
 /// The waves of a second deploy to `count` targets in two regions.
@@ -30,16 +35,21 @@ fn waves_within(max_first_wave: Option<Amount>, count: u32, deploy: &str) -> Vec
     let production = name("production");
     world.deployed(1, &file);
     let release = world.release(2, &file);
-    world
-        .ok(EnvironmentAction::Edit { name: name("production"), edit: EnvironmentEdit { max_first_wave, ..Default::default() } });
+    world.ok(EnvironmentAction::Edit {
+        name: name("production"),
+        edit: EnvironmentEdit { max_first_wave, ..Default::default() },
+    });
     let settings = planned(&world.tables, &production, &release, Purpose::Deploy).unwrap().settings;
-    let (deploy, environment) = (file.deploy_to(&production), world.get::<Environment>(key("production")));
+    let (deploy, environment) =
+        (file.deploy_to(&production), world.get::<Environment>(key("production")));
     let target = |index: u32| {
         let region = ["eu", "us"][index as usize % 2].into();
         PlanTarget { index, region, zone: "a".into(), serves_healthy: true, connected: true }
     };
-    let input =
-        PlanInput { targets: (0..count).map(target).collect(), ..plan_shape(&deploy, &environment, Purpose::Deploy, count) };
+    let input = PlanInput {
+        targets: (0..count).map(target).collect(),
+        ..plan_shape(&deploy, &environment, Purpose::Deploy, count)
+    };
     let mut plan = plan(&input).unwrap();
     plan.set_steps(&input, &deploy, &settings);
     plan.waves.iter().map(shown).collect()
@@ -54,7 +64,10 @@ fn canary_on_one_or_two_targets_keeps_the_steps_that_only_add_traffic() {
     assert_eq!(waves(1, ""), ["1: convergence 0%, bake 5% +analysis, bake 50% +analysis"]);
     assert_eq!(
         waves(2, ""),
-        ["1: convergence 0%, bake 5% +analysis, bake 25% +analysis", "1: convergence 25%, bake 50% +analysis"]
+        [
+            "1: convergence 0%, bake 5% +analysis, bake 25% +analysis",
+            "1: convergence 25%, bake 50% +analysis"
+        ]
     );
 }
 
@@ -94,7 +107,11 @@ fn traffic_of_the_file_is_used_up_to_the_share_of_changed_targets() {
 #[test]
 fn wave_of_a_policy_comes_first_and_leaves_the_file_its_traffic() {
     assert_eq!(
-        waves_within(Some(Amount::Count(1)), 10, "waves = ['50%', '100%']\ntraffic = ['10%', '60%']"),
+        waves_within(
+            Some(Amount::Count(1)),
+            10,
+            "waves = ['50%', '100%']\ntraffic = ['10%', '60%']"
+        ),
         [
             "1: convergence 0%, bake 5% +analysis",
             "4: convergence 5%, bake 10% +analysis",
@@ -111,7 +128,10 @@ fn blue_green_switches_everything_at_once_and_then_bakes() {
 #[test]
 fn rolling_deploy_moves_no_traffic_and_bakes_only_for_its_gates() {
     assert_eq!(waves(6, "strategy = 'rolling'"), ["6: convergence 0%"]);
-    assert_eq!(waves(6, "strategy = 'rolling'\ngates = [{ http = '/deep' }]"), ["6: convergence 0%, bake 0% +http"]);
+    assert_eq!(
+        waves(6, "strategy = 'rolling'\ngates = [{ http = '/deep' }]"),
+        ["6: convergence 0%, bake 0% +http"]
+    );
 }
 
 #[test]
@@ -141,11 +161,17 @@ fn first_deploy_runs_the_gates_that_need_no_old_release_and_a_rollback_runs_none
     let (mut world, file) = World::with_fleet(2, &text(GATES));
     let first = world.release(1, &file);
     let id = world.start(&first, Purpose::Deploy).unwrap();
-    assert_eq!(world.rollout(id).plan.waves[1].steps[1].checks, [Gate::Prometheus(0), Gate::Http(1)]);
+    assert_eq!(
+        world.rollout(id).plan.waves[1].steps[1].checks,
+        [Gate::Prometheus(0), Gate::Http(1)]
+    );
     world.complete(id);
     world.deployed(2, &file);
     let back = world.start(&first, Purpose::Rollback).unwrap();
-    assert_eq!(world.rollout(back).plan.waves.iter().map(shown).collect::<Vec<_>>(), ["2: convergence 0%"]);
+    assert_eq!(
+        world.rollout(back).plan.waves.iter().map(shown).collect::<Vec<_>>(),
+        ["2: convergence 0%"]
+    );
 }
 
 #[test]
@@ -158,7 +184,9 @@ fn each_region_begins_again_without_traffic() {
 fn rollout_that_splits_no_traffic_says_why() {
     let in_place = FILE.replace("[service.web]\n", "[service.web]\nstart = 'in-place'\n");
     let fixed_port = FILE.replace("http = \"auto\" }", "http = 8080 }\nstart = 'beside'");
-    let no_http = FILE.replace("{ http = \"auto\" }", "{ tcp = \"auto\" }").replace("\"http\", http = \"/healthz\"", "\"tcp\"");
+    let no_http = FILE
+        .replace("{ http = \"auto\" }", "{ tcp = \"auto\" }")
+        .replace("\"http\", http = \"/healthz\"", "\"tcp\"");
     let rolling = text("strategy = 'rolling'");
     for (old, new, why) in [
         (FILE, FILE, None),
@@ -172,7 +200,11 @@ fn rollout_that_splits_no_traffic_says_why() {
         world.deployed(1, &old);
         let release = world.release(2, &PipelineFile::parse(new).unwrap());
         let id = world.start(&release, Purpose::Deploy).unwrap();
-        assert_eq!((world.rollout(id).settings.unsplit, world.deployment().split.is_some()), (why, why.is_none()), "{new}");
+        assert_eq!(
+            (world.rollout(id).settings.unsplit, world.deployment().split.is_some()),
+            (why, why.is_none()),
+            "{new}"
+        );
     }
 }
 
@@ -182,7 +214,10 @@ fn first_deploy_and_a_deploy_of_the_stable_release_split_nothing() {
     let release = world.release(1, &file);
     for why in [Unsplit::FirstDeploy, Unsplit::SameRelease] {
         let id = world.start(&release, Purpose::Deploy).unwrap();
-        assert_eq!((world.rollout(id).settings.unsplit, world.deployment().split), (Some(why), None));
+        assert_eq!(
+            (world.rollout(id).settings.unsplit, world.deployment().split),
+            (Some(why), None)
+        );
         world.complete(id);
     }
 }
@@ -190,5 +225,8 @@ fn first_deploy_and_a_deploy_of_the_stable_release_split_nothing() {
 #[test]
 fn rollout_runs_the_steps_that_its_plan_showed() {
     let deploy = second_deploy(6, "");
-    assert_eq!(deploy.world.rollout(deploy.id).plan.waves.iter().map(shown).collect::<Vec<_>>(), waves(6, ""));
+    assert_eq!(
+        deploy.world.rollout(deploy.id).plan.waves.iter().map(shown).collect::<Vec<_>>(),
+        waves(6, "")
+    );
 }

@@ -27,13 +27,20 @@ fn step(world: &World, waited_secs: u64) -> Option<EnvironmentAction> {
     next(&world.tables, &world.deployment(), Millis::from_secs(waited_secs)).unwrap()
 }
 
-fn catch_up(targets: impl IntoIterator<Item = u32>, given_up: impl IntoIterator<Item = u32>) -> EnvironmentAction {
+fn catch_up(
+    targets: impl IntoIterator<Item = u32>,
+    given_up: impl IntoIterator<Item = u32>,
+) -> EnvironmentAction {
     let (name, pipeline) = (name("production"), name("shop"));
     EnvironmentAction::CatchUp { name, pipeline, targets: set(targets), given_up: set(given_up) }
 }
 
 fn on(world: &World, release: &ReleaseId) -> RoaringBitmap {
-    world.members().into_iter().filter(|target| world.assigned(*target).as_ref() == Some(release)).collect()
+    world
+        .members()
+        .into_iter()
+        .filter(|target| world.assigned(*target).as_ref() == Some(release))
+        .collect()
 }
 
 /// Takes a rollout to its end in steps, with every target healthy that it changes.
@@ -43,11 +50,17 @@ pub(super) fn finish(world: &mut World, id: RolloutId) {
         assert!(world.index < 5000, "the rollout does not get there");
         let action = decide(world, id, &world.members(), &set([]), 0).action.unwrap();
         world.ok(action);
-        world.rollout(id).sets.changed.iter().for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
+        world
+            .rollout(id)
+            .sets
+            .changed
+            .iter()
+            .for_each(|target| world.report(target, Some(&release), Progress::Healthy, true));
     }
 }
 
-/// Targets of which `joined` came while a rollout was at work, and serve the release before. Returns the old release and the new one.
+/// Targets of which `joined` came while a rollout was at work, and serve the release before.
+/// Returns the old release and the new one.
 fn joined_late(joined: Range<u32>, deploy: &str) -> (World, ReleaseId, ReleaseId) {
     let file = in_place(deploy);
     let (mut world, _) = World::with_fleet(joined.start, FILE);
@@ -74,7 +87,11 @@ fn late_joiners_follow_an_in_place_rollout_step_by_step() {
     world.report(4, Some(&new), Progress::Healthy, true);
     assert_eq!(step(&world, 0), Some(catch_up([6], [])));
     world.ok(catch_up([6], []));
-    assert_eq!(step(&world, LATE), Some(catch_up([7], [5, 6])), "who does not become healthy keeps nobody waiting for ever");
+    assert_eq!(
+        step(&world, LATE),
+        Some(catch_up([7], [5, 6])),
+        "who does not become healthy keeps nobody waiting for ever"
+    );
     world.ok(catch_up([7], [5, 6]));
     assert_eq!((on(&world, &new), world.deployment().retained), (set(0..8), Vec::new()));
 }
@@ -92,7 +109,11 @@ fn last_straggler_that_does_not_become_healthy_is_given_up() {
     assert!(!world.deployment().is_catching_up());
     assert_eq!(step(&world, LATE), None);
     let id = world.start(&old, Purpose::Deploy).unwrap();
-    assert_eq!(world.rollout(id).sets.disturbed, set([]), "it does not count against the next rollout");
+    assert_eq!(
+        world.rollout(id).sets.disturbed,
+        set([]),
+        "it does not count against the next rollout"
+    );
 }
 
 #[test]
@@ -108,9 +129,19 @@ fn step_of_stragglers_has_all_of_its_deadline() {
 
 #[test]
 fn stragglers_take_what_a_restart_leaves_of_the_limit_in_its_zone() {
-    let (mut world, _, new) = joined_late(4..8, "strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = 3\n");
-    world.ok(EnvironmentAction::Restart { name: name("production"), pipeline: name("shop"), target: None, why: None });
-    world.ok(EnvironmentAction::AdvanceRestart { name: name("production"), pipeline: name("shop"), overdue: set([]) });
+    let (mut world, _, new) =
+        joined_late(4..8, "strategy = \"rolling\"\nspread = \"zone\"\nmax_unavailable = 3\n");
+    world.ok(EnvironmentAction::Restart {
+        name: name("production"),
+        pipeline: name("shop"),
+        target: None,
+        why: None,
+    });
+    world.ok(EnvironmentAction::AdvanceRestart {
+        name: name("production"),
+        pipeline: name("shop"),
+        overdue: set([]),
+    });
     assert_eq!(world.deployment().restart.unwrap().batch, set([0, 2, 4]));
     world.report(0, Some(&new), Progress::Healthy, true);
     assert_eq!(step(&world, 0), Some(catch_up([4, 6], [])), "the first is at risk already");
@@ -196,14 +227,20 @@ fn step_of_stragglers_is_timed_from_when_it_was_first_seen() {
     let mut clock = StepClock::default();
     let mut elapsed = |step: RoaringBitmap, now| clock.elapsed(&step, Millis(now)).0;
     assert_eq!(
-        [elapsed(set([1]), 100), elapsed(set([1]), 500), elapsed(set([2]), 600), elapsed(set([2]), 700)],
+        [
+            elapsed(set([1]), 100),
+            elapsed(set([1]), 500),
+            elapsed(set([2]), 600),
+            elapsed(set([2]), 700)
+        ],
         [0, 400, 0, 100]
     );
 }
 
 #[test]
 fn stragglers_of_two_zones_do_not_follow_at_once() {
-    let (mut world, old, _) = joined_late(2..7, "strategy = \"rolling\"\nmax_unavailable = 3\nspread = \"zone\"\n");
+    let (mut world, old, _) =
+        joined_late(2..7, "strategy = \"rolling\"\nmax_unavailable = 3\nspread = \"zone\"\n");
     assert_eq!(world.deployment().stragglers, set(2..7));
     assert_eq!(step(&world, 0), Some(catch_up([2, 4, 6], [])));
     assert_eq!(world.refused(catch_up([2, 3], [])), "too_many_unavailable");
@@ -215,13 +252,17 @@ fn stragglers_of_two_zones_do_not_follow_at_once() {
     world.ok(catch_up([3], []));
 }
 
-/// Four targets, of which three were cordoned while a release was deployed in place to the other one. Returns both releases.
+/// Four targets, of which three were cordoned while a release was deployed in place to the other
+/// one. Returns both releases.
 fn cordoned_meanwhile() -> (World, ReleaseId, ReleaseId) {
     let file = in_place("strategy = \"rolling\"\nmax_unavailable = 1\n");
     let (mut world, _) = World::with_fleet(4, FILE);
     let old = world.deployed(1, &file);
     for number in 1..4 {
-        world.ok(FleetAction::Cordon { name: name(&format!("web-{number}")), why: "maintenance".into() });
+        world.ok(FleetAction::Cordon {
+            name: name(&format!("web-{number}")),
+            why: "maintenance".into(),
+        });
     }
     let new = world.deployed(2, &file);
     (world, old, new)
@@ -235,9 +276,17 @@ fn uncordon(number: u32) -> FleetAction {
 fn uncordoned_targets_follow_an_in_place_rollout_step_by_step() {
     let (mut world, old, new) = cordoned_meanwhile();
     (1..4).for_each(|number| drop(world.ok(uncordon(number))));
-    assert_eq!((on(&world, &old), on(&world, &new)), (set([1, 2, 3]), set([0])), "they serve, and one may stop");
+    assert_eq!(
+        (on(&world, &old), on(&world, &new)),
+        (set([1, 2, 3]), set([0])),
+        "they serve, and one may stop"
+    );
     let events = world.ok(uncordon(1)).events;
-    assert_eq!((events, on(&world, &new)), (Vec::new(), set([0])), "it is cordoned no more, and still waits for its turn");
+    assert_eq!(
+        (events, on(&world, &new)),
+        (Vec::new(), set([0])),
+        "it is cordoned no more, and still waits for its turn"
+    );
     assert_eq!(step(&world, 0), Some(catch_up([1], [])));
     world.ok(catch_up([1], []));
     assert_eq!(step(&world, 0), None);
@@ -294,7 +343,11 @@ fn stragglers_go_with_the_next_rollout() {
     world.connect(1, &set(0..3));
     world.report(2, Some(&old), Progress::Healthy, true);
     for target in 0..2 {
-        world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) });
+        world.ok(RolloutAction::AssignTargets {
+            rollout: id,
+            targets: set([target]),
+            left_out: set([]),
+        });
         world.report(target, Some(&new), Progress::Healthy, true);
     }
     world.judge(id, Verdict::Pass).unwrap();
@@ -308,18 +361,28 @@ fn stragglers_go_with_the_next_rollout() {
     world.ok(RolloutAction::RevertTargets { rollout: id, targets: set([2]) });
     world.report(2, Some(&new), Progress::Healthy, true);
     world.ok(decide(&world, id, &set(0..3), &set([]), 0).action.unwrap());
-    assert_eq!((world.assigned(2), world.deployment().stragglers), (Some(new), set([])), "it stays where it went back to");
+    assert_eq!(
+        (world.assigned(2), world.deployment().stragglers),
+        (Some(new), set([])),
+        "it stays where it went back to"
+    );
 }
 
 #[test]
 fn targets_that_were_lost_while_others_went_back_in_place_follow_step_by_step() {
-    let file = in_place("strategy = \"rolling\"\nmax_unavailable = 1\nrollback = { max_unavailable = 1 }\n");
+    let file = in_place(
+        "strategy = \"rolling\"\nmax_unavailable = 1\nrollback = { max_unavailable = 1 }\n",
+    );
     let (mut world, _) = World::with_fleet(4, FILE);
     let good = world.deployed(1, &file);
     let bad = world.release(2, &file);
     let id = world.start(&bad, Purpose::Deploy).unwrap();
     for target in 0..3 {
-        world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) });
+        world.ok(RolloutAction::AssignTargets {
+            rollout: id,
+            targets: set([target]),
+            left_out: set([]),
+        });
         world.report(target, Some(&bad), Progress::Healthy, true);
     }
     world.connect(1, &set([2, 3]));
@@ -364,7 +427,11 @@ fn rollback_leaves_stragglers_where_the_preempted_rollout_took_them() {
     let third = world.release(3, &in_place("strategy = \"rolling\"\nmax_unavailable = 1\n"));
     let id = world.start(&third, Purpose::Deploy).unwrap();
     for target in 1..4 {
-        world.ok(RolloutAction::AssignTargets { rollout: id, targets: set([target]), left_out: set([]) });
+        world.ok(RolloutAction::AssignTargets {
+            rollout: id,
+            targets: set([target]),
+            left_out: set([]),
+        });
         world.report(target, Some(&third), Progress::Healthy, true);
     }
     let mut reverting = world.clone();
@@ -398,7 +465,14 @@ fn uncordoned_target_does_not_follow_the_release_that_a_rollback_is_leaving() {
     let new = world.deployed(2, &file);
     let mut unplanned = world.clone();
     let (environment, release, purpose) = (name("production"), old.clone(), Purpose::Rollback);
-    unplanned.ok(RolloutAction::Create { environment, release, purpose, why: None, if_plan: None, force: false });
+    unplanned.ok(RolloutAction::Create {
+        environment,
+        release,
+        purpose,
+        why: None,
+        if_plan: None,
+        force: false,
+    });
     unplanned.ok(uncordon(2));
     assert_eq!(unplanned.assigned(2), Some(old.clone()));
 

@@ -1,6 +1,9 @@
 //! The adopted time: what a wall clock that is wrong by a year may and may not do.
 
-use crate::{apply::testing::*, cluster::Cluster, command::*, release::retention::expired_artifacts, tables::Key};
+use crate::{
+    apply::testing::*, cluster::Cluster, command::*, release::retention::expired_artifacts,
+    tables::Key,
+};
 
 const YEAR: i64 = 365 * 86_400_000;
 

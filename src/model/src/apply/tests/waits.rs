@@ -10,7 +10,8 @@ use crate::{
     pipeline_file::PipelineFile,
     principal::{Principal, Role},
     rollout::{
-        BlockReason, Evidence, FailureCause, Gate, PauseReason, Purpose, TargetSample, Verdict, WaitReason,
+        BlockReason, Evidence, FailureCause, Gate, PauseReason, Purpose, TargetSample, Verdict,
+        WaitReason,
         decide::{Conditions, Next, next},
     },
     units::Millis,
@@ -20,16 +21,29 @@ pub(super) fn set(targets: impl IntoIterator<Item = u32>) -> RoaringBitmap {
     targets.into_iter().collect()
 }
 
-pub(super) fn decide(world: &World, id: RolloutId, connected: &RoaringBitmap, lost: &RoaringBitmap, elapsed_secs: u64) -> Next {
+pub(super) fn decide(
+    world: &World,
+    id: RolloutId,
+    connected: &RoaringBitmap,
+    lost: &RoaringBitmap,
+    elapsed_secs: u64,
+) -> Next {
     let blocked = Some(BlockReason::Rollout(RolloutId(77)));
-    let (connected, lost, elapsed) = (connected.clone(), lost.clone(), Millis::from_secs(elapsed_secs));
-    next(&world.tables, &world.rollout(id), &Conditions { connected, lost, elapsed, blocked }).unwrap()
+    let (connected, lost, elapsed) =
+        (connected.clone(), lost.clone(), Millis::from_secs(elapsed_secs));
+    next(&world.tables, &world.rollout(id), &Conditions { connected, lost, elapsed, blocked })
+        .unwrap()
 }
 
 /// The decision by the presence that state has, `elapsed` into the present stage.
 pub(super) fn decide_at(world: &World, id: RolloutId, elapsed: Millis) -> Next {
     let rollout = world.rollout(id);
-    next(&world.tables, &rollout, &Conditions::from_state(&world.tables, &rollout, elapsed).unwrap()).unwrap()
+    next(
+        &world.tables,
+        &rollout,
+        &Conditions::from_state(&world.tables, &rollout, elapsed).unwrap(),
+    )
+    .unwrap()
 }
 
 pub(super) fn verdict(next: &Next) -> Option<(Verdict, &Evidence)> {
@@ -74,13 +88,29 @@ fn wave_is_changed_then_waited_for_by_name() {
     let (mut world, id, canary, release) = begun();
     let (all, none) = (set(0..6), set([]));
     let first = decide(&world, id, &all, &none, 0);
-    assert_eq!(first.action, Some(RolloutAction::AssignTargets { rollout: id, targets: set([canary]), left_out: none.clone() }));
+    assert_eq!(
+        first.action,
+        Some(RolloutAction::AssignTargets {
+            rollout: id,
+            targets: set([canary]),
+            left_out: none.clone()
+        })
+    );
     world.change_wave(id);
     let next = decide(&world, id, &all, &none, 1);
-    assert!(matches!(waits(&next), WaitReason::Convergence { targets, .. } if *targets == sample([canary])), "{next:?}");
+    assert!(
+        matches!(waits(&next), WaitReason::Convergence { targets, .. } if *targets == sample([canary])),
+        "{next:?}"
+    );
     let late = decide(&world, id, &all, &none, LATE);
     assert!(
-        matches!(verdict(&late), Some((Verdict::Fail, Evidence::TooManyFailures { cause: Some(FailureCause::Deadline(_)), .. }))),
+        matches!(
+            verdict(&late),
+            Some((
+                Verdict::Fail,
+                Evidence::TooManyFailures { cause: Some(FailureCause::Deadline(_)), .. }
+            ))
+        ),
         "{late:?}"
     );
     world.report(canary, Some(&release), Progress::Healthy, true);
@@ -100,13 +130,25 @@ fn disconnected_target_is_waited_for_until_it_is_lost() {
     world.judge(id, Verdict::Pass).unwrap();
     assert_eq!(world.rollout(id).gate, Gate::Bake);
     let baking = decide(&world, id, &others, &none, 3);
-    assert_eq!(*waits(&baking), WaitReason::Bake { elapsed: Millis::from_secs(3), duration: Millis::from_secs(10) });
+    assert_eq!(
+        *waits(&baking),
+        WaitReason::Bake { elapsed: Millis::from_secs(3), duration: Millis::from_secs(10) }
+    );
     world.pass_checks(id).unwrap();
     let targets = sample([canary]);
-    assert_eq!(*waits(&decide(&world, id, &others, &none, 11)), WaitReason::Reconnection { targets: targets.clone() });
+    assert_eq!(
+        *waits(&decide(&world, id, &others, &none, 11)),
+        WaitReason::Reconnection { targets: targets.clone() }
+    );
     let lost = set([canary]);
-    assert_eq!(*waits(&decide(&world, id, &others, &lost, 11)), WaitReason::HealthyTargetsLost { targets });
-    assert!(matches!(verdict(&decide(&world, id, &set(0..6), &set([]), 11)), Some((Verdict::Pass, _))));
+    assert_eq!(
+        *waits(&decide(&world, id, &others, &lost, 11)),
+        WaitReason::HealthyTargetsLost { targets }
+    );
+    assert!(matches!(
+        verdict(&decide(&world, id, &set(0..6), &set([]), 11)),
+        Some((Verdict::Pass, _))
+    ));
 }
 
 #[test]
@@ -116,7 +158,10 @@ fn bake_fails_when_a_target_becomes_unhealthy() {
     world.report(canary, Some(&release), Progress::Healthy, true);
     world.judge(id, Verdict::Pass).unwrap();
     world.report(canary, Some(&release), Progress::Unhealthy, false);
-    assert!(matches!(verdict(&decide(&world, id, &set(0..6), &set([]), 1)), Some((Verdict::Fail, _))));
+    assert!(matches!(
+        verdict(&decide(&world, id, &set(0..6), &set([]), 1)),
+        Some((Verdict::Fail, _))
+    ));
 }
 
 #[test]
@@ -131,7 +176,10 @@ fn wave_without_connected_targets_never_passes() {
         matches!(&left_out, RolloutAction::AssignTargets { targets, left_out: unreachable, .. } if targets.is_empty() && unreachable.contains(canary))
     );
     world.ok(left_out);
-    assert_eq!(*waits(&decide(&world, id, &others, &set([canary]), LATE)), WaitReason::NoTargetsConnected { wave: 0 });
+    assert_eq!(
+        *waits(&decide(&world, id, &others, &set([canary]), LATE)),
+        WaitReason::NoTargetsConnected { wave: 0 }
+    );
     // Once it is back it is told, and no longer left out.
     world.ok(decide(&world, id, &set(0..6), &set([]), 0).action.unwrap());
     assert!(world.rollout(id).sets.left_out.is_empty());
@@ -147,7 +195,10 @@ fn targets_that_were_down_before_neither_fail_nor_pass_a_wave() {
     assert_eq!(*waits(&next), WaitReason::NoTargetsHealthy { wave: 0, targets: sample([canary]) });
     assert!(waits(&next).needs_person());
     world.report(canary, Some(&release), Progress::Healthy, true);
-    assert!(matches!(verdict(&decide(&world, id, &set(0..6), &set([]), 1)), Some((Verdict::Pass, _))), "it recovered");
+    assert!(
+        matches!(verdict(&decide(&world, id, &set(0..6), &set([]), 1)), Some((Verdict::Pass, _))),
+        "it recovered"
+    );
 }
 
 #[test]
@@ -166,7 +217,8 @@ fn wave_fails_when_failed_targets_exhaust_the_unavailability_budget() {
     let next = decide(&world, id, &all, &none, 1);
     assert_eq!(*waits(&next), WaitReason::Availability { targets: sample(1..4) });
     let late = decide(&world, id, &all, &none, LATE);
-    let evidence = Evidence::UnavailabilityExhausted { unchanged: sample(1..4), unavailable: sample([0]) };
+    let evidence =
+        Evidence::UnavailabilityExhausted { unchanged: sample(1..4), unavailable: sample([0]) };
     assert_eq!(verdict(&late), Some((Verdict::Fail, &evidence)));
 }
 
@@ -175,7 +227,10 @@ fn target_that_left_the_environment_is_not_waited_for() {
     let (mut world, id, canary, _) = begun();
     world.change_wave(id);
     world.leave(canary);
-    assert_eq!(*waits(&decide(&world, id, &set(0..6), &set([]), LATE)), WaitReason::NoTargetsLeft { wave: 0 });
+    assert_eq!(
+        *waits(&decide(&world, id, &set(0..6), &set([]), LATE)),
+        WaitReason::NoTargetsLeft { wave: 0 }
+    );
 }
 
 #[test]
@@ -188,7 +243,10 @@ fn blocked_and_paused_rollouts_say_what_they_wait_for() {
     world.ok(RolloutAction::Pause { rollout: id, why: Some("lunch".into()) });
     let paused = decide(&world, id, &all, &none, 0);
     let reason = PauseReason::Requested(Some("lunch".into()));
-    assert_eq!(*waits(&paused), WaitReason::Paused { by: Principal::new(Role::Developer, "ada"), reason });
+    assert_eq!(
+        *waits(&paused),
+        WaitReason::Paused { by: Principal::new(Role::Developer, "ada"), reason }
+    );
     world.ok(RolloutAction::Abort { rollout: id, why: Some("no".into()) });
     assert_eq!(decide(&world, id, &all, &none, 0).waits_for, None);
 }
@@ -197,8 +255,10 @@ fn blocked_and_paused_rollouts_say_what_they_wait_for() {
 fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
     let text = format!("{FILE}max_unavailable = \"100%\"\nrollback = {{ max_unavailable = 1 }}\n")
         .replace("[1, \"50%\", \"100%\"]", "[4, \"100%\"]");
-    let file =
-        PipelineFile::parse(&text.replace("command = [\"bin/web\"]", "command = [\"bin/web\"]\nstart = \"in-place\"")).unwrap();
+    let file = PipelineFile::parse(
+        &text.replace("command = [\"bin/web\"]", "command = [\"bin/web\"]\nstart = \"in-place\""),
+    )
+    .unwrap();
     let (mut world, _) = World::with_fleet(5, FILE);
     let good = world.deployed(1, &file);
     let bad = world.release(2, &file);
@@ -222,9 +282,21 @@ fn in_place_rollback_is_bounded_and_gives_up_targets_after_the_deadline() {
         let targets = world.rollout(id).targets_assigned();
         assert_eq!(
             decide(&world, id, &all, &none, LATE).action,
-            Some(RolloutAction::RecordElapsed { rollout: id, wave, step, targets_assigned: targets, elapsed })
+            Some(RolloutAction::RecordElapsed {
+                rollout: id,
+                wave,
+                step,
+                targets_assigned: targets,
+                elapsed
+            })
         );
-        world.ok(RolloutAction::RecordElapsed { rollout: id, wave, step, targets_assigned: targets, elapsed });
+        world.ok(RolloutAction::RecordElapsed {
+            rollout: id,
+            wave,
+            step,
+            targets_assigned: targets,
+            elapsed,
+        });
         world.ok(decide(&world, id, &all, &none, LATE).action.unwrap());
     }
     world.report(touched[3], Some(&good), Progress::Healthy, true);
@@ -240,5 +312,8 @@ fn target_that_is_disconnected_at_the_deadline_of_a_rollback_is_unreachable() {
     world.ok(RolloutAction::Abort { rollout: id, why: None });
     world.ok(RolloutAction::RevertTargets { rollout: id, targets: set([canary]) });
     let late = decide(&world, id, &(set(0..6) - set([canary])), &set([]), LATE);
-    assert_eq!(late.action, Some(RolloutAction::FinishRollback { rollout: id, unreachable: set([canary]) }));
+    assert_eq!(
+        late.action,
+        Some(RolloutAction::FinishRollback { rollout: id, unreachable: set([canary]) })
+    );
 }

@@ -1,4 +1,5 @@
-//! The changes and the times that wake the leader's actor of a rollout that waits, and those that let it sleep.
+//! The changes and the times that wake the leader's actor of a rollout that waits, and those that
+//! let it sleep.
 
 use crate::{
     apply::{
@@ -31,10 +32,22 @@ fn due(world: &World, id: RolloutId, elapsed: Millis) -> Option<Millis> {
 fn rollout_wakes_for_each_record_that_it_reads_and_one_elsewhere_sleeps() {
     let (world, id, _, _) = begun();
     let inputs = RolloutInputs::from_tables(&world.tables, &world.rollout(id)).unwrap();
-    let elsewhere = RolloutInputs { environment: name("staging"), targets: set([CHUNK_TARGETS]), ..inputs.clone() };
-    let woken = |changed: ChangedInputs| (changed.affects(id, &inputs), changed.affects(RolloutId(77), &elsewhere));
+    let elsewhere = RolloutInputs {
+        environment: name("staging"),
+        targets: set([CHUNK_TARGETS]),
+        ..inputs.clone()
+    };
+    let woken = |changed: ChangedInputs| {
+        (changed.affects(id, &inputs), changed.affects(RolloutId(77), &elsewhere))
+    };
     let last = |is_of_kind: fn(&Change) -> bool| {
-        world.applied.iter().flat_map(|applied| &applied.changes).rfind(|change| is_of_kind(change)).unwrap().clone()
+        world
+            .applied
+            .iter()
+            .flat_map(|applied| &applied.changes)
+            .rfind(|change| is_of_kind(change))
+            .unwrap()
+            .clone()
     };
     let read = [
         last(|change| matches!(change, Change::Rollout(_))),
@@ -53,7 +66,11 @@ fn rollout_wakes_for_each_record_that_it_reads_and_one_elsewhere_sleeps() {
     }
     let build = last(|change| matches!(change, Change::Build(_)));
     assert_eq!(woken(ChangedInputs::of([&build], set([]))), (false, false));
-    assert_eq!(woken(ChangedInputs::of([&build], set([3]))), (true, false), "one of its targets disconnected");
+    assert_eq!(
+        woken(ChangedInputs::of([&build], set([3]))),
+        (true, false),
+        "one of its targets disconnected"
+    );
 }
 
 #[test]
@@ -62,10 +79,17 @@ fn batch_has_its_whole_deadline_and_fails_right_after() {
     world.change_wave(id);
     let deadline = world.rollout(id).settings.batch_deadline;
     let over = Millis(deadline.0 + 1);
-    assert_eq!([Millis(0), deadline, over].map(|elapsed| due(&world, id, elapsed)), [Some(over), Some(over), None]);
+    assert_eq!(
+        [Millis(0), deadline, over].map(|elapsed| due(&world, id, elapsed)),
+        [Some(over), Some(over), None]
+    );
     assert!(matches!(verdict(&decide_at(&world, id, over)), Some((Verdict::Fail, _))));
     world.connect(1, &set([]));
-    assert_eq!(due(&world, id, Millis(0)), Some(over), "from then on it says that it waits for a connection");
+    assert_eq!(
+        due(&world, id, Millis(0)),
+        Some(over),
+        "from then on it says that it waits for a connection"
+    );
 }
 
 #[test]
@@ -84,7 +108,13 @@ fn step_of_a_rollback_has_its_whole_deadline() {
     let (mut world, id, _) = rolling_back();
     world.ok(revert(id, [0, 2]));
     let elapsed = world.rollout(id).settings.rollback_deadline;
-    let record = RolloutAction::RecordElapsed { rollout: id, wave: 0, step: 0, targets_assigned: 8, elapsed };
+    let record = RolloutAction::RecordElapsed {
+        rollout: id,
+        wave: 0,
+        step: 0,
+        targets_assigned: 8,
+        elapsed,
+    };
     world.ok(record.clone());
     // A leader that got no answer proposes the same again.
     world.ok(record);

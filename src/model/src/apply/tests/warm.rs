@@ -1,4 +1,5 @@
-//! The old release after a rollout: how long it stays warm, when gateways know of it, and rollbacks to it.
+//! The old release after a rollout: how long it stays warm, when gateways know of it, and rollbacks
+//! to it.
 
 use super::{
     splits::{SecondDeploy, abort, second_deploy},
@@ -15,12 +16,17 @@ use crate::{
     units::Millis,
 };
 
-/// Four targets on which the new release was deployed. The first `warm` of them report that the old one answers.
+/// Four targets on which the new release was deployed. The first `warm` of them report that the old
+/// one answers.
 fn completed(warm: u32, deploy: &str) -> SecondDeploy {
     let mut deploy = second_deploy(4, deploy);
     deploy.world.complete(deploy.id);
     for target in 0..4 {
-        report_old(&mut deploy, target, if target < warm { InstanceState::Warm } else { InstanceState::Unhealthy });
+        report_old(
+            &mut deploy,
+            target,
+            if target < warm { InstanceState::Warm } else { InstanceState::Unhealthy },
+        );
     }
     deploy
 }
@@ -41,18 +47,26 @@ fn report_old(deploy: &mut SecondDeploy, target: u32, state: InstanceState) {
         assigned_by: None,
         progress: Progress::Healthy,
         serving: true,
-        instances: vec![instance(&deploy.old, 20_000, state), instance(&deploy.new, 20_001, InstanceState::Serving)],
+        instances: vec![
+            instance(&deploy.old, 20_000, state),
+            instance(&deploy.new, 20_001, InstanceState::Serving),
+        ],
         failure: None,
     };
     deploy.world.ok(deploy.world.reports(vec![(target, report)]));
 }
 
-/// What gateways are told: the numbers of old and of new instances, and the new release's share if traffic is split.
+/// What gateways are told: the numbers of old and of new instances, and the new release's share if
+/// traffic is split.
 fn routed(deploy: &SecondDeploy) -> (usize, usize, Option<String>) {
     let table = route_table(&deploy.world.tables, deploy.world.index).unwrap();
     let route = &table.services()[&"shop/production/web".parse::<ServiceKey>().unwrap()];
     let count = |release: &ReleaseId| route.releases.get(release).map_or(0, Vec::len);
-    (count(&deploy.old), count(&deploy.new), route.split.as_ref().map(|split| split.weight().to_string()))
+    (
+        count(&deploy.old),
+        count(&deploy.new),
+        route.split.as_ref().map(|split| split.weight().to_string()),
+    )
 }
 
 fn stop(deploy: &SecondDeploy) -> EnvironmentAction {
@@ -93,7 +107,12 @@ fn next_deploy_ends_the_warm_time_and_a_late_stop_does_not_end_its_own() {
 #[test]
 fn restart_ends_the_warm_time() {
     let mut deploy = completed(4, "");
-    deploy.world.ok(EnvironmentAction::Restart { name: name("production"), pipeline: name("shop"), target: None, why: None });
+    deploy.world.ok(EnvironmentAction::Restart {
+        name: name("production"),
+        pipeline: name("shop"),
+        target: None,
+        why: None,
+    });
     assert_eq!(deploy.beside(0), None);
     assert!(deploy.world.story().iter().any(|event| event.contains("environment.warm-time-ended")));
 }
@@ -123,7 +142,11 @@ fn rollback_to_the_warm_release_moves_all_traffic_in_the_command_that_asks_for_i
     assert_eq!(routed(&deploy), (3, 4, Some("0%".into())));
     deploy.world.ok(late);
     deploy.world.begin(back);
-    assert_eq!((deploy.traffic().as_str(), deploy.beside(0)), ("0%", Some(deploy.old.clone())), "it runs until it is taken back");
+    assert_eq!(
+        (deploy.traffic().as_str(), deploy.beside(0)),
+        ("0%", Some(deploy.old.clone())),
+        "it runs until it is taken back"
+    );
     deploy.world.complete(back);
     assert_eq!((deploy.world.assigned(0), deploy.beside(0)), (Some(deploy.old.clone()), None));
     assert_eq!(deploy.traffic(), "0%");
@@ -155,7 +178,9 @@ fn rollback_to_an_earlier_release_gives_the_warm_one_no_traffic() {
 
 #[test]
 fn rollback_that_is_canceled_or_aborted_gives_the_stable_release_its_traffic_back() {
-    for (steps, end) in [(0, RolloutState::Canceled), (1, RolloutState::Canceled), (2, RolloutState::RollingBack)] {
+    for (steps, end) in
+        [(0, RolloutState::Canceled), (1, RolloutState::Canceled), (2, RolloutState::RollingBack)]
+    {
         let mut deploy = completed(4, "");
         let back = deploy.ask_rollback(deploy.old.clone());
         if steps > 0 {
@@ -165,7 +190,11 @@ fn rollback_that_is_canceled_or_aborted_gives_the_stable_release_its_traffic_bac
             deploy.world.change_wave(back);
         }
         deploy.world.ok(abort(back));
-        assert_eq!((deploy.world.rollout(back).state, routed(&deploy)), (end, (0, 4, None)), "{steps}");
+        assert_eq!(
+            (deploy.world.rollout(back).state, routed(&deploy)),
+            (end, (0, 4, None)),
+            "{steps}"
+        );
     }
 }
 

@@ -27,10 +27,14 @@ use crate::{
 /// The most caches of a cluster, however small they are.
 const COUNT_MAX: u64 = 10_000;
 
-/// The most caches that one command forgets. If that is not enough for a save, the new one is not recorded, and the next save forgets more.
+/// The most caches that one command forgets. If that is not enough for a save, the new one is not
+/// recorded, and the next save forgets more.
 const EVICTED_AT_ONCE_MAX: usize = 200;
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &CacheAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &CacheAction,
+) -> Result<Subject, RuleError> {
     match action {
         CacheAction::Offer { build, attempt, lookup, intact } => {
             let build = live(context, *build, *attempt)?;
@@ -62,14 +66,19 @@ fn make_offer<T: Tables>(
     if lookup.caches.len() > CACHES_MAX {
         return Err(invalid("lookup", format!("a build has at most {CACHES_MAX} caches")));
     }
-    // A build that verifies an artifact gets no offer: it must reproduce that from the sources alone.
+    // A build that verifies an artifact gets no offer: it must reproduce that from the sources
+    // alone.
     if build.verification().is_some() {
         return Ok(Subject::Build(build.id));
     }
     let scopes = Scopes::of(&*context.tables, &build)?;
-    let mut offer = Offer { owner: scopes.owner, scope: scopes.written.clone(), ..Offer::default() };
-    let unchanged = scopes.unchanged(&*context.tables, lookup.inputs)?.filter(|_| !build.reuse.is_forced && !build.is_of_fork());
-    offer.unchanged_since = unchanged.map(|found| found.build).filter(|found| intact == Some(*found));
+    let mut offer =
+        Offer { owner: scopes.owner, scope: scopes.written.clone(), ..Offer::default() };
+    let unchanged = scopes
+        .unchanged(&*context.tables, lookup.inputs)?
+        .filter(|_| !build.reuse.is_forced && !build.is_of_fork());
+    offer.unchanged_since =
+        unchanged.map(|found| found.build).filter(|found| intact == Some(*found));
     for key in lookup.caches.iter().filter(|_| offer.unchanged_since.is_none()) {
         let found = scopes.cache(&*context.tables, &build, *key)?;
         let is_exact = found.as_ref().is_some_and(|saved| saved.cache.key == *key);
@@ -97,7 +106,10 @@ fn save_cache<T: Tables>(
     let Offer { owner, scope, .. } = *build.reuse.offer.unwrap_or_default();
     let scope = scope.ok_or_else(|| invalid("cache", "this build saves none"))?;
     if bytes > total_bytes_max / 2 {
-        return Err(invalid("cache", format!("{} is more than half of the servers' `cache_size`", ByteSize(bytes))));
+        return Err(invalid(
+            "cache",
+            format!("{} is more than half of the servers' `cache_size`", ByteSize(bytes)),
+        ));
     }
     let family = SavedCache::family(&*tables, &build.pipeline, &scope, cache.key.family)?;
     // With the same key: two builds ran side by side, or the objects of the first are lost.
@@ -105,11 +117,21 @@ fn save_cache<T: Tables>(
     if let Some(replaced) = same.or(family.first().filter(|_| family.len() >= FAMILY_MAX)) {
         replaced.remove(tables)?;
     }
-    CacheTotals::change(tables, |totals| totals.saved_bytes = totals.saved_bytes.saturating_add(bytes))?;
+    CacheTotals::change(tables, |totals| {
+        totals.saved_bytes = totals.saved_bytes.saturating_add(bytes)
+    })?;
     for _ in 0..EVICTED_AT_ONCE_MAX {
         let totals = CacheTotals::load(&*tables)?;
         if totals.count < COUNT_MAX && totals.bytes <= total_bytes_max - bytes {
-            let saved = SavedCache { pipeline: build.pipeline, owner, scope, cache, bytes, saved_by: build.id, last_use: 0 };
+            let saved = SavedCache {
+                pipeline: build.pipeline,
+                owner,
+                scope,
+                cache,
+                bytes,
+                saved_by: build.id,
+                last_use: 0,
+            };
             return Ok(saved.put_as_used(tables)?);
         }
         forget_least_recently_used(tables)?;
@@ -126,7 +148,8 @@ fn forget_least_recently_used<T: Tables>(tables: &mut T) -> Result<(), RuleError
     Ok(())
 }
 
-/// Ends the live attempt with the artifact that it was offered, and makes the release as if it had built that.
+/// Ends the live attempt with the artifact that it was offered, and makes the release as if it had
+/// built that.
 pub(crate) fn take_unchanged<T: Tables>(
     context: &mut Context<'_, T>,
     mut build: Build,
@@ -134,14 +157,21 @@ pub(crate) fn take_unchanged<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let offered = build.reuse.offer.as_ref().and_then(|offer| offer.unchanged_since);
     let found = offered.map(|id| Unchanged::of(&*context.tables, id)).transpose()?.flatten();
-    let found = found.ok_or_else(|| invalid("end", "an attempt that succeeded ends with its artifact"))?;
+    let found =
+        found.ok_or_else(|| invalid("end", "an attempt that succeeded ends with its artifact"))?;
     // Later builds name the one that ran.
     (build.reuse.unchanged_since, build.reuse.inputs) = (offered, None);
     CacheTotals::change(context.tables, |totals| totals.unchanged_builds += 1)?;
     close_attempt(context, &mut build, AttemptEnd::Succeeded, log)?;
     pass_states(context, &mut build, BuildState::ReadyToDeploy)?;
     let Artifact { digest, size, unpacked_size, manifest, .. } = found.artifact;
-    let stored =
-        StoredArtifact { digest, size, unpacked_size, manifest, lost_manifest: None, provenance: found.release.provenance };
+    let stored = StoredArtifact {
+        digest,
+        size,
+        unpacked_size,
+        manifest,
+        lost_manifest: None,
+        provenance: found.release.provenance,
+    };
     create_release(context, &mut build, &stored, &found.release.file)
 }

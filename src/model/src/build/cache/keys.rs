@@ -1,4 +1,5 @@
-//! The digests that stand for the inputs of a build and of each of its caches. Knows nothing of git or of images.
+//! The digests that stand for the inputs of a build and of each of its caches. Knows nothing of git
+//! or of images.
 
 use sha2::{Digest as _, Sha256};
 
@@ -19,10 +20,12 @@ pub(super) fn digest_of<P: AsRef<[u8]>>(parts: impl IntoIterator<Item = P>) -> D
     Digest(hash.finalize().into())
 }
 
-/// The digest of a build's tree, its `system` (the image), and its pipeline file. The keys of its caches follow from these. A variable
-/// that differs between builds of one tree counts where the `text` of the file names it.
+/// The digest of a build's tree, its `system` (the image), and its pipeline file. The keys of its
+/// caches follow from these. A variable that differs between builds of one tree counts where the
+/// `text` of the file names it.
 pub fn inputs(build: &Build, tree: &str, system: &str, text: &str) -> Digest {
-    let (id, commit, git_ref) = (build.id.to_string(), build.commit.as_str(), build.git_ref.as_str());
+    let (id, commit, git_ref) =
+        (build.id.to_string(), build.commit.as_str(), build.git_ref.as_str());
     let variables = [
         ("SWELL_BUILD", id.as_str()),
         ("SWELL_COMMIT", commit),
@@ -34,15 +37,33 @@ pub fn inputs(build: &Build, tree: &str, system: &str, text: &str) -> Digest {
     digest_of([tree, system, text].into_iter().chain(named))
 }
 
-/// The key of a cache, and the number of files in it. `files` are the paths of the commit, each with the id of its content.
-pub fn cache_key(file: &PipelineFile, cache: &Cache, system: &str, files: &[(String, String)]) -> (CacheKey, usize) {
-    let with_all_below: Vec<_> = cache.key.iter().flat_map(|glob| [glob.clone(), format!("{glob}/**")]).collect();
+/// The key of a cache, and the number of files in it. `files` are the paths of the commit, each
+/// with the id of its content.
+pub fn cache_key(
+    file: &PipelineFile,
+    cache: &Cache,
+    system: &str,
+    files: &[(String, String)],
+) -> (CacheKey, usize) {
+    let with_all_below: Vec<_> =
+        cache.key.iter().flat_map(|glob| [glob.clone(), format!("{glob}/**")]).collect();
     let filter = PathFilter::new(&with_all_below, &[]);
     let is_too_slow = filter.steps(files.iter().map(|(path, _)| path)) > PathFilter::STEPS_MAX;
-    let named: Vec<_> = files.iter().filter(|(path, _)| is_too_slow || filter.concerns(std::slice::from_ref(path))).collect();
+    let named: Vec<_> = files
+        .iter()
+        .filter(|(path, _)| is_too_slow || filter.concerns(std::slice::from_ref(path)))
+        .collect();
     // A branch that may not have a secret must not find what was fetched with it.
     let secrets = secrets_of(file);
-    let (setting, has_secrets) = (digest_of([system].into_iter().chain(secrets.iter().copied())), !secrets.is_empty());
+    let (setting, has_secrets) =
+        (digest_of([system].into_iter().chain(secrets.iter().copied())), !secrets.is_empty());
     let family = digest_of([setting.0, digest_of(&cache.key).0, digest_of(&cache.paths).0]);
-    (CacheKey { family, files: digest_of(named.iter().flat_map(|(path, id)| [path, id])), has_secrets }, named.len())
+    (
+        CacheKey {
+            family,
+            files: digest_of(named.iter().flat_map(|(path, id)| [path, id])),
+            has_secrets,
+        },
+        named.len(),
+    )
 }

@@ -1,11 +1,13 @@
-//! The values that runners, servers and commands exchange about caches. Knows nothing of how they travel.
+//! The values that runners, servers and commands exchange about caches. Knows nothing of how they
+//! travel.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{digest::Digest, ids::BuildId, units::Millis};
 
-/// The calls of a live attempt. Requests and answers are MessagePack, except for the bytes of objects. Each may be repeated.
+/// The calls of a live attempt. Requests and answers are MessagePack, except for the bytes of
+/// objects. Each may be repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CacheCall {
@@ -40,11 +42,13 @@ impl CacheCall {
 /// Identifies a cache within a pipeline and a branch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheKey {
-    /// Digest of the image, the names of the build's secrets and the `[[cache]]` table. Only caches of one family stand in for each other.
+    /// Digest of the image, the names of the build's secrets and the `[[cache]]` table. Only caches
+    /// of one family stand in for each other.
     pub family: Digest,
     /// Digest of the files that the table's `key` names.
     pub files: Digest,
-    /// Whether the build names secrets. Then its cache may hold what a stranger must not read, such as private packages.
+    /// Whether the build names secrets. Then its cache may hold what a stranger must not read, such
+    /// as private packages.
     pub has_secrets: bool,
 }
 
@@ -146,11 +150,13 @@ impl CacheOutcome {
     const PATH_CHARS_MAX: usize = 80;
 
     pub(crate) fn bound(&mut self) {
-        self.path = self.path.chars().filter(|c| !c.is_control()).take(Self::PATH_CHARS_MAX).collect();
+        self.path =
+            self.path.chars().filter(|c| !c.is_control()).take(Self::PATH_CHARS_MAX).collect();
     }
 }
 
-/// Actions on caches. Those that name an attempt are proposed for its runner, and rejected unless it is live. They append no events.
+/// Actions on caches. Those that name an attempt are proposed for its runner, and rejected unless
+/// it is live. They append no events.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CacheAction {
     /// Writes the offer to an attempt into its build, and counts the caches in it as used.
@@ -161,8 +167,8 @@ pub enum CacheAction {
         /// The build of the same inputs whose artifact the proposer found in the content store.
         intact: Option<BuildId>,
     },
-    /// Records a cache in the scope of the attempt's offer, and forgets the least recently used ones beyond the limit. Rejected
-    /// without a scope, and for more than half of the limit.
+    /// Records a cache in the scope of the attempt's offer, and forgets the least recently used
+    /// ones beyond the limit. Rejected without a scope, and for more than half of the limit.
     Save {
         build: BuildId,
         attempt: u32,
@@ -172,6 +178,7 @@ pub enum CacheAction {
         /// The proposer's limit for all caches of the cluster.
         total_bytes_max: u64,
     },
-    /// Forgets the less recently used half of the caches, up to a bound, if the content store is at a water mark. Proposed by the leader.
+    /// Forgets the less recently used half of the caches, up to a bound, if the content store is at
+    /// a water mark. Proposed by the leader.
     Evict,
 }

@@ -1,4 +1,5 @@
-//! All that a build takes from earlier ones: caches, or the whole artifact where its inputs are unchanged.
+//! All that a build takes from earlier ones: caches, or the whole artifact where its inputs are
+//! unchanged.
 //!
 //! - `keys`: the digests by which a runner asks; `messages`: what it asks and is offered
 //! - `offer`: whose work a build may take, and for whom it may leave its own
@@ -13,6 +14,9 @@ pub(crate) mod state;
 mod tests;
 
 pub use self::{
-    messages::{CacheAction, CacheCall, CacheKey, CacheOutcome, CacheResult, Lookup, NewCache, Offer, OfferedCache, Reuse},
+    messages::{
+        CacheAction, CacheCall, CacheKey, CacheOutcome, CacheResult, Lookup, NewCache, Offer,
+        OfferedCache, Reuse,
+    },
     state::{BuildByInputs, CacheByUse, CacheTotals, SavedCache},
 };

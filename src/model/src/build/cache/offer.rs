@@ -1,5 +1,5 @@
-//! Decides whose work a build may take, and for whom it may leave its own. A runner has no say in either: all follows from the build's
-//! record.
+//! Decides whose work a build may take, and for whom it may leave its own. A runner has no say in
+//! either: all follows from the build's record.
 
 use super::{
     keys::digest_of,
@@ -19,7 +19,8 @@ use crate::{
 /// The scopes of one build. A scope is a ref, whose builds trust each other.
 #[derive(Debug, Default)]
 pub struct Scopes {
-    /// Stands for the pipeline with its present source, and for no other that had or will have its name.
+    /// Stands for the pipeline with its present source, and for no other that had or will have its
+    /// name.
     pub(super) owner: Digest,
     /// The default branch, which all builds read.
     pub(super) default: Option<String>,
@@ -38,15 +39,23 @@ pub struct Unchanged {
 }
 
 impl Unchanged {
-    /// Reads what `build` made, unless that is deleted, depends on secrets, or names an image that is gone.
-    pub(super) fn of(tables: &impl ReadTables, build: BuildId) -> Result<Option<Self>, TablesError> {
-        let Some(id) = tables.get::<Build>(&key(build.0))?.and_then(|build| build.release) else { return Ok(None) };
+    /// Reads what `build` made, unless that is deleted, depends on secrets, or names an image that
+    /// is gone.
+    pub(super) fn of(
+        tables: &impl ReadTables,
+        build: BuildId,
+    ) -> Result<Option<Self>, TablesError> {
+        let Some(id) = tables.get::<Build>(&key(build.0))?.and_then(|build| build.release) else {
+            return Ok(None);
+        };
         let Some(release) = tables.get::<Release>(&release_key(&id))? else { return Ok(None) };
         if pin::missing(tables, &release.file)?.is_some() {
             return Ok(None);
         }
         let artifact: Option<Artifact> = tables.get(&key(release.artifact.hex().as_str()))?;
-        let artifact = artifact.filter(|artifact| artifact.deleted_at.is_none() && secrets_of(&release.file).is_empty());
+        let artifact = artifact.filter(|artifact| {
+            artifact.deleted_at.is_none() && secrets_of(&release.file).is_empty()
+        });
         Ok(artifact.map(|artifact| Self { build, artifact, release }))
     }
 }
@@ -56,10 +65,13 @@ impl Scopes {
     pub fn of(tables: &impl ReadTables, build: &Build) -> Result<Self, TablesError> {
         let pipeline: Option<Pipeline> = tables.get(&key(build.pipeline.as_str()))?;
         // A cache may hold what was made of private submodules.
-        let Some(pipeline) = pipeline.filter(|pipeline| !build.is_of_fork() || pipeline.access == Default::default()) else {
+        let Some(pipeline) = pipeline
+            .filter(|pipeline| !build.is_of_fork() || pipeline.access == Default::default())
+        else {
             return Ok(Self::default());
         };
-        let head: Option<ConsideredRef> = tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
+        let head: Option<ConsideredRef> =
+            tables.get(&considered_key(&build.pipeline, &build.git_ref))?;
         // Whoever asks for a build by hand may name any commit with any ref.
         let (scope, is_writer) = match head {
             _ if build.is_of_fork() => (build.git_ref.clone(), false),
@@ -76,7 +88,9 @@ impl Scopes {
         let private = (pipeline.access != Default::default()).then_some("private");
         let created_at = pipeline.created_at.0.to_string();
         Ok(Self {
-            owner: digest_of([pipeline.name.as_str(), source, created_at.as_str()].into_iter().chain(private)),
+            owner: digest_of(
+                [pipeline.name.as_str(), source, created_at.as_str()].into_iter().chain(private),
+            ),
             own: (default.as_ref() != Some(&scope)).then(|| scope.clone()),
             // A tag is built once.
             written: (is_writer && !build.git_ref.starts_with("refs/tags/")).then_some(scope),
@@ -90,9 +104,14 @@ impl Scopes {
     }
 
     /// Finds a build of the same inputs, on the default branch or on the build's own ref.
-    pub fn unchanged(&self, tables: &impl ReadTables, inputs: Digest) -> Result<Option<Unchanged>, TablesError> {
+    pub fn unchanged(
+        &self,
+        tables: &impl ReadTables,
+        inputs: Digest,
+    ) -> Result<Option<Unchanged>, TablesError> {
         for scope in self.default.iter().chain(&self.own) {
-            if let Some(found) = tables.get::<BuildByInputs>(&key(self.name_of(scope, inputs).hex().as_str()))?
+            if let Some(found) =
+                tables.get::<BuildByInputs>(&key(self.name_of(scope, inputs).hex().as_str()))?
                 && let Some(unchanged) = Unchanged::of(tables, found.build)?
             {
                 return Ok(Some(unchanged));
@@ -101,7 +120,8 @@ impl Scopes {
         Ok(None)
     }
 
-    /// Finds the cache with this key, else the newest of the build's own ref, else that of the default branch.
+    /// Finds the cache with this key, else the newest of the build's own ref, else that of the
+    /// default branch.
     pub(super) fn cache(
         &self,
         tables: &impl ReadTables,
@@ -112,8 +132,12 @@ impl Scopes {
         for scope in self.default.iter().chain(&self.own) {
             all.extend(SavedCache::family(tables, &build.pipeline, scope, key.family)?);
         }
-        all.retain(|saved| saved.owner == self.owner && !(build.is_of_fork() && saved.cache.key.has_secrets));
+        all.retain(|saved| {
+            saved.owner == self.owner && !(build.is_of_fork() && saved.cache.key.has_secrets)
+        });
         // Of two with this key the branch's own: it may stand in for one whose objects are lost.
-        Ok(all.into_iter().max_by_key(|saved| (saved.cache.key == key, self.own.as_ref() == Some(&saved.scope), saved.saved_by)))
+        Ok(all.into_iter().max_by_key(|saved| {
+            (saved.cache.key == key, self.own.as_ref() == Some(&saved.scope), saved.saved_by)
+        }))
     }
 }

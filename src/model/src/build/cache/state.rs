@@ -49,13 +49,19 @@ impl SavedCache {
         scope: &str,
         family: Digest,
     ) -> Result<Vec<Self>, TablesError> {
-        let mut all: Vec<Self> = tables.scan(&Scan::prefix(family_key(pipeline, scope, family)), FAMILY_MAX)?;
+        let mut all: Vec<Self> =
+            tables.scan(&Scan::prefix(family_key(pipeline, scope, family)), FAMILY_MAX)?;
         all.sort_by_key(|saved| saved.last_use);
         Ok(all)
     }
 
     fn listed(&self) -> CacheByUse {
-        CacheByUse { number: self.last_use, pipeline: self.pipeline.clone(), scope: self.scope.clone(), key: self.cache.key }
+        CacheByUse {
+            number: self.last_use,
+            pipeline: self.pipeline.clone(),
+            scope: self.scope.clone(),
+            key: self.cache.key,
+        }
     }
 
     /// Writes it as the most recently used cache, in the place of one with its key.
@@ -64,7 +70,8 @@ impl SavedCache {
             before.remove(tables)?;
         }
         CacheTotals::change(tables, |totals| {
-            (totals.count, totals.bytes, totals.uses) = (totals.count + 1, totals.bytes + self.bytes, totals.uses + 1);
+            (totals.count, totals.bytes, totals.uses) =
+                (totals.count + 1, totals.bytes + self.bytes, totals.uses + 1);
             self.last_use = totals.uses;
         })?;
         tables.put(&self.listed())?;
@@ -75,7 +82,9 @@ impl SavedCache {
     pub(crate) fn remove(&self, tables: &mut impl Tables) -> Result<(), TablesError> {
         tables.delete::<Self>(&self.key())?;
         tables.delete::<CacheByUse>(&key(self.last_use))?;
-        CacheTotals::change(tables, |totals| (totals.count, totals.bytes) = (totals.count - 1, totals.bytes - self.bytes))
+        CacheTotals::change(tables, |totals| {
+            (totals.count, totals.bytes) = (totals.count - 1, totals.bytes - self.bytes)
+        })
     }
 }
 
@@ -123,7 +132,10 @@ impl CacheTotals {
         Ok(tables.get(&Self::default().key())?.unwrap_or_default())
     }
 
-    pub(super) fn change(tables: &mut impl Tables, change: impl FnOnce(&mut Self)) -> Result<(), TablesError> {
+    pub(super) fn change(
+        tables: &mut impl Tables,
+        change: impl FnOnce(&mut Self),
+    ) -> Result<(), TablesError> {
         let mut totals = Self::load(&*tables)?;
         change(&mut totals);
         tables.put(&totals)
@@ -153,10 +165,20 @@ impl Record for BuildByInputs {
     }
 }
 
-/// Updates index and counters for a build that changed from `before` to `after`, which is none when it leaves state.
-pub(crate) fn follow_build(tables: &mut impl Tables, before: &Build, after: Option<&Build>) -> Result<(), TablesError> {
-    let listed =
-        |build: &Build| build.release.as_ref().and(build.reuse.inputs).map(|inputs| BuildByInputs { inputs, build: build.id });
+/// Updates index and counters for a build that changed from `before` to `after`, which is none when
+/// it leaves state.
+pub(crate) fn follow_build(
+    tables: &mut impl Tables,
+    before: &Build,
+    after: Option<&Build>,
+) -> Result<(), TablesError> {
+    let listed = |build: &Build| {
+        build
+            .release
+            .as_ref()
+            .and(build.reuse.inputs)
+            .map(|inputs| BuildByInputs { inputs, build: build.id })
+    };
     match (listed(before), after.and_then(listed)) {
         (None, Some(new)) => tables.put(&new)?,
         (Some(old), None) if tables.get::<BuildByInputs>(&old.key())?.as_ref() == Some(&old) => {
@@ -164,9 +186,14 @@ pub(crate) fn follow_build(tables: &mut impl Tables, before: &Build, after: Opti
         }
         _ => {}
     }
-    let ended = after.filter(|after| before.live_attempt().is_some() && after.live_attempt().is_none());
-    let Some(attempt) = ended.and_then(|build| build.attempts.last()).filter(|last| !last.facts.caches.is_empty()) else {
+    let ended =
+        after.filter(|after| before.live_attempt().is_some() && after.live_attempt().is_none());
+    let Some(attempt) =
+        ended.and_then(|build| build.attempts.last()).filter(|last| !last.facts.caches.is_empty())
+    else {
         return Ok(());
     };
-    CacheTotals::change(tables, |totals| attempt.facts.caches.iter().for_each(|cache| totals.results[cache.result as usize] += 1))
+    CacheTotals::change(tables, |totals| {
+        attempt.facts.caches.iter().for_each(|cache| totals.results[cache.result as usize] += 1)
+    })
 }

@@ -35,8 +35,16 @@ fn world() -> World {
 }
 
 fn request(world: &mut World, git_ref: &str, number: u8, cause: Cause) -> BuildId {
-    let (pipeline, commit, again, resources) = (name("shop"), commit(number), cause != Cause::Push, Resources::default());
-    let applied = world.ok(BuildAction::Request { pipeline, commit, git_ref: git_ref.into(), cause, again, resources });
+    let (pipeline, commit, again, resources) =
+        (name("shop"), commit(number), cause != Cause::Push, Resources::default());
+    let applied = world.ok(BuildAction::Request {
+        pipeline,
+        commit,
+        git_ref: git_ref.into(),
+        cause,
+        again,
+        resources,
+    });
     let Subject::Build(build) = applied.outcome.subject else { panic!("no build") };
     build
 }
@@ -65,11 +73,20 @@ fn succeed(world: &mut World, build: BuildId, build_table: &str) {
     for phase in Phase::ALL {
         world.ok(BuildAction::RecordPhase { build, attempt: 1, phase: phase_record(phase) });
     }
-    let file = Box::new(PipelineFile::parse(&format!("[build]\n{build_table}\n[package]\nrun = 'true'")).unwrap());
-    world.ok(BuildAction::Succeed { build, attempt: 1, artifact: artifact(build.0 as u8), file, log: None });
+    let file = Box::new(
+        PipelineFile::parse(&format!("[build]\n{build_table}\n[package]\nrun = 'true'")).unwrap(),
+    );
+    world.ok(BuildAction::Succeed {
+        build,
+        attempt: 1,
+        artifact: artifact(build.0 as u8),
+        file,
+        log: None,
+    });
 }
 
-/// Pushes and builds a commit. Returns the number of the build whose cache it got, and whether that has its key.
+/// Pushes and builds a commit. Returns the number of the build whose cache it got, and whether that
+/// has its key.
 fn push(world: &mut World, git_ref: &str, number: u8, lock: u8) -> Option<(u64, bool)> {
     let build = request(world, git_ref, number, Cause::Push);
     let offered = start(world, build, number, lock).caches[0];
@@ -82,10 +99,15 @@ fn push(world: &mut World, git_ref: &str, number: u8, lock: u8) -> Option<(u64, 
 
 #[test]
 fn key_follows_the_files_that_it_names_and_the_family_the_image() {
-    let file = PipelineFile::parse("[[cache]]\nkey = ['**/*.lock', './patches/']\npaths = ['deps']").unwrap();
+    let file =
+        PipelineFile::parse("[[cache]]\nkey = ['**/*.lock', './patches/']\npaths = ['deps']")
+            .unwrap();
     let of = |system, ids: [&str; 3]| {
-        let files: Vec<_> =
-            ["a/b.lock", "patches/1", "main.c"].map(String::from).into_iter().zip(ids.map(String::from)).collect();
+        let files: Vec<_> = ["a/b.lock", "patches/1", "main.c"]
+            .map(String::from)
+            .into_iter()
+            .zip(ids.map(String::from))
+            .collect();
         cache_key(&file, &file.cache[0], system, &files).0
     };
     let first = of("host", ["1", "1", "1"]);
@@ -94,11 +116,16 @@ fn key_follows_the_files_that_it_names_and_the_family_the_image() {
         assert!(other.family == first.family && other.files != first.files);
     }
     assert_ne!(first.family, of("debian", ["1", "1", "1"]).family);
-    let private = PipelineFile::parse("[build]\nrun = 'true'\nsecrets = ['token']\n[package]\nrun = 'true'").unwrap();
+    let private =
+        PipelineFile::parse("[build]\nrun = 'true'\nsecrets = ['token']\n[package]\nrun = 'true'")
+            .unwrap();
     let with_secrets = cache_key(&private, &file.cache[0], "host", &[]).0;
     assert!(with_secrets.has_secrets && !first.has_secrets && with_secrets.family != first.family);
     for path in [".", "a/*/deps"] {
-        assert!(PipelineFile::parse(&format!("[[cache]]\nkey = ['a']\npaths = ['{path}']")).is_err(), "{path}");
+        assert!(
+            PipelineFile::parse(&format!("[[cache]]\nkey = ['a']\npaths = ['{path}']")).is_err(),
+            "{path}"
+        );
     }
 }
 
@@ -109,27 +136,46 @@ fn inputs_follow_tree_image_and_file_and_a_variable_only_where_the_file_names_it
     let [first, second] = ids.map(|id| world.get::<Build>(key(id.0)));
     let plain = inputs(&first, "tree", "host", "make");
     assert_eq!(inputs(&second, "tree", "host", "make"), plain);
-    for (tree, system, text) in [("other", "host", "make"), ("tree", "debian", "make"), ("tree", "host", "make all")] {
+    for (tree, system, text) in
+        [("other", "host", "make"), ("tree", "debian", "make"), ("tree", "host", "make all")]
+    {
         assert_ne!(inputs(&first, tree, system, text), plain, "{tree} {system} {text}");
     }
-    for text in ["$SWELL_BUILD", "$SWELL_COMMIT", "$SOURCE_DATE_EPOCH", "$SWELL_REF", "$SWELL_BRANCH"] {
-        assert_ne!(inputs(&first, "tree", "host", text), inputs(&second, "tree", "host", text), "{text}");
+    for text in
+        ["$SWELL_BUILD", "$SWELL_COMMIT", "$SOURCE_DATE_EPOCH", "$SWELL_REF", "$SWELL_BRANCH"]
+    {
+        assert_ne!(
+            inputs(&first, "tree", "host", text),
+            inputs(&second, "tree", "host", text),
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn key_whose_globs_could_take_too_long_follows_all_files() {
-    let file = PipelineFile::parse(&format!("[[cache]]\nkey = ['*q{}']\npaths = ['deps']", "?".repeat(400))).unwrap();
-    let named = |count| cache_key(&file, &file.cache[0], "host", &vec![("a".repeat(1000), String::new()); count]).1;
+    let file = PipelineFile::parse(&format!(
+        "[[cache]]\nkey = ['*q{}']\npaths = ['deps']",
+        "?".repeat(400)
+    ))
+    .unwrap();
+    let named = |count| {
+        cache_key(&file, &file.cache[0], "host", &vec![("a".repeat(1000), String::new()); count]).1
+    };
     assert_eq!([10, 2000].map(named), [0, 2000]);
 }
 
 #[test]
 fn key_follows_only_the_files_that_it_names_up_to_the_last_step_that_is_allowed() {
-    // With those for all below them, the globs have 1024 bytes from their wildcards on: 2^30 steps for 1024 paths of 1024 bytes.
+    // With those for all below them, the globs have 1024 bytes from their wildcards on: 2^30 steps
+    // for 1024 paths of 1024 bytes.
     let [first, second] = [253, 254].map(|length| format!("q*{}", "b".repeat(length)));
-    let file = PipelineFile::parse(&format!("[[cache]]\nkey = ['{first}', '{second}']\npaths = ['deps']")).unwrap();
-    let named = |count| cache_key(&file, &file.cache[0], "host", &vec![("a".repeat(1024), String::new()); count]).1;
+    let file =
+        PipelineFile::parse(&format!("[[cache]]\nkey = ['{first}', '{second}']\npaths = ['deps']"))
+            .unwrap();
+    let named = |count| {
+        cache_key(&file, &file.cache[0], "host", &vec![("a".repeat(1024), String::new()); count]).1
+    };
     assert_eq!([1024, 1025].map(named), [0, 1025]);
 }
 
@@ -148,14 +194,22 @@ fn build_falls_back_to_its_branch_then_the_default_one_and_never_to_another() {
 fn fork_tag_and_commit_that_only_claims_a_branch_save_nothing() {
     let world = &mut world();
     push(world, MAIN, 1, 1);
-    let cases = [("refs/pull/7/head", 2, Cause::Push), ("refs/tags/main", 3, Cause::Push), (MAIN, 4, Cause::Manual)];
+    let cases = [
+        ("refs/pull/7/head", 2, Cause::Push),
+        ("refs/tags/main", 3, Cause::Push),
+        (MAIN, 4, Cause::Manual),
+    ];
     for (git_ref, number, cause) in cases {
         let build = request(world, git_ref, number, cause);
         assert_eq!(start(world, build, 9, 1).caches.iter().flatten().count(), 1, "{git_ref}");
         assert_eq!(world.refused(save(build, 1, 10)), "invalid", "{git_ref}");
         succeed(world, build, "");
     }
-    assert_eq!(push(world, MAIN, 9, 1), Some((1, true)), "nor do they stand in for a build of their tree");
+    assert_eq!(
+        push(world, MAIN, 9, 1),
+        Some((1, true)),
+        "nor do they stand in for a build of their tree"
+    );
     let mut saved: SavedCache = world.tables.scan(&Scan::all(), 1).unwrap().remove(0);
     saved.cache.key.has_secrets = true;
     world.put(&saved);
@@ -169,7 +223,10 @@ fn build_of_a_push_may_save_although_its_branch_has_moved_on() {
     let build = request(world, MAIN, 1, Cause::Push);
     world.ok(BuildAction::Assign { build, runner: name("r1") });
     request(world, MAIN, 2, Cause::Push);
-    assert_eq!(Scopes::of(&world.tables, &world.get(key(build.0))).unwrap().written.as_deref(), Some(MAIN));
+    assert_eq!(
+        Scopes::of(&world.tables, &world.get(key(build.0))).unwrap().written.as_deref(),
+        Some(MAIN)
+    );
 }
 
 #[test]
@@ -179,14 +236,21 @@ fn fork_reads_no_cache_from_when_the_pipeline_had_private_submodules() {
         let pipeline: Pipeline = world.get(key("shop"));
         world.put(&Pipeline { access, ..pipeline });
     };
-    give(world, SourceAccess { submodule_repositories: [name("private")].into(), ..SourceAccess::default() });
+    give(
+        world,
+        SourceAccess {
+            submodule_repositories: [name("private")].into(),
+            ..SourceAccess::default()
+        },
+    );
     push(world, MAIN, 1, 1);
     give(world, SourceAccess::default());
     let fork = request(world, "refs/pull/7/head", 2, Cause::Push);
     assert_eq!(start(world, fork, 2, 1).caches, [None]);
 }
 
-/// Both are stored. With another owner, an upgrade would lose all caches, or give forks the private ones.
+/// Both are stored. With another owner, an upgrade would lose all caches, or give forks the private
+/// ones.
 #[test]
 fn owner_of_caches_and_key_of_their_totals_stay_the_same_between_versions() {
     let world = &mut world();
@@ -203,8 +267,8 @@ fn hits_and_misses_are_counted_once_when_their_attempt_ends() {
     let world = &mut world();
     let build = request(world, MAIN, 1, Cause::Push);
     start(world, build, 1, 1);
-    let caches =
-        [CacheResult::Miss, CacheResult::Hit, CacheResult::Miss].map(|result| CacheOutcome { result, ..CacheOutcome::default() });
+    let caches = [CacheResult::Miss, CacheResult::Hit, CacheResult::Miss]
+        .map(|result| CacheOutcome { result, ..CacheOutcome::default() });
     let facts = Box::new(AttemptFacts { caches: caches.into(), ..AttemptFacts::default() });
     world.ok(BuildAction::RecordFacts { build, attempt: 1, facts });
     assert_eq!(CacheTotals::load(&world.tables).unwrap().results, [0, 0, 0]);
@@ -248,7 +312,13 @@ fn least_recently_used_caches_go_at_the_limit_and_all_with_their_pipeline() {
         push(world, MAIN, number, lock);
     }
     let locks = |world: &World| -> Vec<u8> {
-        world.tables.scan::<SavedCache>(&Scan::all(), 99).unwrap().iter().map(|saved| saved.cache.key.files.0[0]).collect()
+        world
+            .tables
+            .scan::<SavedCache>(&Scan::all(), 99)
+            .unwrap()
+            .iter()
+            .map(|saved| saved.cache.key.files.0[0])
+            .collect()
     };
     assert_eq!(locks(world), [1, 3, 4, 5]);
     let build = request(world, TOPIC, 7, Cause::Push);
@@ -256,7 +326,10 @@ fn least_recently_used_caches_go_at_the_limit_and_all_with_their_pipeline() {
     assert_eq!(world.refused(save(build, 6, 31)), "invalid");
     world.ok(save(build, 6, 30));
     world.ok(save(build, 6, 30));
-    assert_eq!((locks(world), CacheTotals::load(&world.tables).unwrap().bytes), (vec![3, 4, 5, 6], 60));
+    assert_eq!(
+        (locks(world), CacheTotals::load(&world.tables).unwrap().bytes),
+        (vec![3, 4, 5, 6], 60)
+    );
     succeed(world, build, "");
     world.ok(PipelineAction::Remove { name: name("shop") });
     world.clean_up();
@@ -273,15 +346,21 @@ fn cluster_keeps_at_most_ten_thousand_caches() {
     world.put(&CacheTotals { count: 9_999, ..totals });
     for number in [2, 3] {
         push(world, MAIN, number, number);
-        let locks: Vec<_> = world.tables.records::<SavedCache>().map(|saved| saved.cache.key.files.0[0]).collect();
-        assert_eq!((locks, CacheTotals::load(&world.tables).unwrap().count), (vec![number - 1, number], 10_000));
+        let locks: Vec<_> =
+            world.tables.records::<SavedCache>().map(|saved| saved.cache.key.files.0[0]).collect();
+        assert_eq!(
+            (locks, CacheTotals::load(&world.tables).unwrap().count),
+            (vec![number - 1, number], 10_000)
+        );
     }
 }
 
 #[test]
 fn water_mark_forgets_the_less_recently_used_half_of_the_caches() {
     let world = &mut world();
-    let locks = |world: &World| Vec::from_iter(world.tables.records::<SavedCache>().map(|saved| saved.cache.key.files.0[0]));
+    let locks = |world: &World| {
+        Vec::from_iter(world.tables.records::<SavedCache>().map(|saved| saved.cache.key.files.0[0]))
+    };
     for (number, lock) in [(1, 1), (2, 2), (3, 3), (4, 1)] {
         push(world, MAIN, number, lock);
     }
@@ -300,7 +379,9 @@ fn one_eviction_forgets_at_most_two_hundred_caches() {
     push(world, MAIN, 1, 1);
     let saved = world.tables.records::<SavedCache>().next().unwrap().clone();
     for number in 1..500 {
-        SavedCache { scope: format!("refs/heads/{number}"), ..saved.clone() }.put_as_used(&mut world.tables).unwrap();
+        SavedCache { scope: format!("refs/heads/{number}"), ..saved.clone() }
+            .put_as_used(&mut world.tables)
+            .unwrap();
     }
     world.ok(ArtifactAction::RecordLevel { level: Level::High });
     world.ok(CacheAction::Evict);
@@ -335,13 +416,21 @@ fn canceled_build_of_unchanged_inputs_makes_no_release() {
 #[test]
 fn unchanged_inputs_take_the_artifact_unless_forced_deleted_or_built_with_secrets() {
     let world = &mut world();
-    let take = |build| BuildAction::EndAttempt { build, attempt: 1, end: AttemptEnd::Succeeded, log: None };
+    let take = |build| BuildAction::EndAttempt {
+        build,
+        attempt: 1,
+        end: AttemptEnd::Succeeded,
+        log: None,
+    };
     push(world, MAIN, 1, 1);
     let build = request(world, TOPIC, 2, Cause::Push);
     assert_eq!(start(world, build, 1, 1).unchanged_since, Some(BuildId(1)));
     world.ok(take(build));
     let ended: Build = world.get(key(build.0));
-    assert_eq!((ended.state, ended.artifact), (BuildState::ReadyToDeploy, Some(artifact(1).digest)));
+    assert_eq!(
+        (ended.state, ended.artifact),
+        (BuildState::ReadyToDeploy, Some(artifact(1).digest))
+    );
     assert_eq!(ended.reuse, Reuse { unchanged_since: Some(BuildId(1)), ..Reuse::default() });
     assert_eq!(CacheTotals::load(&world.tables).unwrap().unchanged_builds, 1);
     let runs = |world: &mut World, number, cause, build_table| {

@@ -19,11 +19,13 @@ fn cpus(count: u32) -> Resources {
     Resources { cpu_millis: count * 1000, memory: ByteSize(count.into()) }
 }
 
-/// Idle runners `r0`, `r1`, … with so many CPUs, of which only `r2` has the label that the pipeline `gpu` asks for. The builds, numbered
-/// from 0, have a pipeline, a branch, CPUs, and minutes in the queue.
+/// Idle runners `r0`, `r1`, … with so many CPUs, of which only `r2` has the label that the pipeline
+/// `gpu` asks for. The builds, numbered from 0, have a pipeline, a branch, CPUs, and minutes in the
+/// queue.
 fn input(concurrency: u32, runners: &[u32], builds: &[(&str, &str, u32, u64)]) -> SchedulerInput {
     let ((world, _), at) = (World::with_fleet(0, FILE), Timestamp(1000 * MINUTE));
-    let labels = |has_gpu: bool| BTreeMap::from_iter(has_gpu.then(|| ("gpu".to_owned(), "yes".to_owned())));
+    let labels =
+        |has_gpu: bool| BTreeMap::from_iter(has_gpu.then(|| ("gpu".to_owned(), "yes".to_owned())));
     let usage = PIPELINES.map(|called| {
         let mut pipeline = Pipeline { name: name(called), concurrency, ..world.get(key("shop")) };
         pipeline.scheduling.hotfix.insert("hotfix/*".into());
@@ -33,20 +35,27 @@ fn input(concurrency: u32, runners: &[u32], builds: &[(&str, &str, u32, u64)]) -
     });
     let runners = runners.iter().enumerate().map(|(number, count)| {
         let (resources, labels) = (cpus(*count), labels(number == 2));
-        let runner = Runner { name: name(&format!("r{number}")), resources, labels, is_pooled: true, ..world.get(key("r1")) };
+        let runner = Runner {
+            name: name(&format!("r{number}")),
+            resources,
+            labels,
+            is_pooled: true,
+            ..world.get(key("r1"))
+        };
         RunnerCapacity { runner: Arc::new(runner), left: resources }
     });
-    let queue = builds.iter().zip(0..).map(|(&(pipeline, branch, count, minutes), number)| QueuedBuild {
-        build: BuildId(number),
-        pipeline: name(pipeline),
-        git_ref: format!("refs/heads/{branch}"),
-        resources: cpus(count),
-        queued_at: Timestamp(at.0 - minutes * MINUTE),
-        is_of_default_branch: branch == "main",
-        avoided: None,
-        lost_by: Vec::new(),
-        is_repetition: false,
-    });
+    let queue =
+        builds.iter().zip(0..).map(|(&(pipeline, branch, count, minutes), number)| QueuedBuild {
+            build: BuildId(number),
+            pipeline: name(pipeline),
+            git_ref: format!("refs/heads/{branch}"),
+            resources: cpus(count),
+            queued_at: Timestamp(at.0 - minutes * MINUTE),
+            is_of_default_branch: branch == "main",
+            avoided: None,
+            lost_by: Vec::new(),
+            is_repetition: false,
+        });
     SchedulerInput { queue: queue.collect(), usage: usage.into(), runners: runners.collect(), at }
 }
 
@@ -65,8 +74,13 @@ fn pipelines_take_turns_and_their_oldest_build_goes_first() {
 
 #[test]
 fn hotfix_goes_first_and_background_last_unless_it_is_overdue() {
-    let builds =
-        [("b", "bot/1", 1, 9), ("a", "topic", 1, 8), ("a", "main", 1, 1), ("a", "bot/2", 1, 10), ("a", "hotfix/1", 1, 0)];
+    let builds = [
+        ("b", "bot/1", 1, 9),
+        ("a", "topic", 1, 8),
+        ("a", "main", 1, 1),
+        ("a", "bot/2", 1, 10),
+        ("a", "hotfix/1", 1, 0),
+    ];
     assert_eq!(order(&input(9, &[9], &builds)), [4, 3, 2, 1, 0]);
 }
 
@@ -82,7 +96,11 @@ fn large_build_is_overtaken_until_it_is_overdue() {
 #[test]
 fn each_pipeline_has_resources_kept_free_for_one_overdue_build() {
     for (second, assigned) in [("a", vec![2_u64]), ("b", vec![])] {
-        let mut input = input(9, &[4, 4], &[("a", "main", 4, 11), (second, "main", 4, 10), ("b", "main", 1, 0)]);
+        let mut input = input(
+            9,
+            &[4, 4],
+            &[("a", "main", 4, 11), (second, "main", 4, 10), ("b", "main", 1, 0)],
+        );
         input.runners.iter_mut().for_each(|capacity| capacity.left = cpus(3));
         assert_eq!(order(&input), assigned, "the second one is of {second}");
     }
@@ -91,7 +109,9 @@ fn each_pipeline_has_resources_kept_free_for_one_overdue_build() {
 #[test]
 fn build_goes_where_its_pipeline_was_built_unless_that_is_busy_or_avoided() {
     let mut input = input(2, &[1, 8], &[("a", "main", 1, 1), ("a", "main", 1, 0)]);
-    let runners = |input: &SchedulerInput| Vec::from_iter(input.schedule().assign.iter().map(|(_, runner)| runner.to_string()));
+    let runners = |input: &SchedulerInput| {
+        Vec::from_iter(input.schedule().assign.iter().map(|(_, runner)| runner.to_string()))
+    };
     assert_eq!(runners(&input), ["r1", "r1"]);
     Arc::make_mut(&mut input.runners[0].runner).recent.insert(name("a"), Timestamp(1));
     assert_eq!(runners(&input), ["r0", "r1"]);
@@ -105,18 +125,28 @@ fn build_goes_where_its_pipeline_was_built_unless_that_is_busy_or_avoided() {
     assert_eq!(order(&input), [0]);
 }
 
-/// Runners `r0`, `r1`, … of four CPUs with so many `free`, and a build that has lost an attempt on each of `losers`.
+/// Runners `r0`, `r1`, … of four CPUs with so many `free`, and a build that has lost an attempt on
+/// each of `losers`.
 fn input_after_losses(free: &[u32], losers: &[&str]) -> SchedulerInput {
     let (mut world, _) = World::with_fleet(0, FILE);
     let build = world.request(1);
     for (runner, attempt) in losers.iter().zip(1..) {
-        world.ok(FleetAction::RegisterRunner { name: name(runner), info: Resources::default().into() });
+        world.ok(FleetAction::RegisterRunner {
+            name: name(runner),
+            info: Resources::default().into(),
+        });
         world.ok(BuildAction::Assign { build, runner: name(runner) });
         world.ok(BuildAction::EndAttempt { build, attempt, end: lost(), log: None });
     }
     let mut input = input(9, &vec![4; free.len()], &[]);
     let queued = QueuedBuild::of(&world.get(key(build.0))).unwrap();
-    input.queue.push(QueuedBuild { build: BuildId(0), pipeline: name("a"), resources: cpus(1), queued_at: input.at, ..queued });
+    input.queue.push(QueuedBuild {
+        build: BuildId(0),
+        pipeline: name("a"),
+        resources: cpus(1),
+        queued_at: input.at,
+        ..queued
+    });
     input.runners.iter_mut().zip(free).for_each(|(capacity, count)| capacity.left = cpus(*count));
     input
 }
@@ -124,7 +154,10 @@ fn input_after_losses(free: &[u32], losers: &[&str]) -> SchedulerInput {
 /// The runner that the first build is assigned to, or the code of its wait.
 fn placement(input: &SchedulerInput) -> String {
     let schedule = input.schedule();
-    schedule.waits.get(&BuildId(0)).map_or_else(|| schedule.assign[0].1.to_string(), |wait| wait.code().to_owned())
+    schedule
+        .waits
+        .get(&BuildId(0))
+        .map_or_else(|| schedule.assign[0].1.to_string(), |wait| wait.code().to_owned())
 }
 
 #[test]
@@ -140,7 +173,11 @@ fn build_that_was_lost_twice_waits_for_a_runner_that_has_not_lost_it_if_there_is
         (&[0, 4], &["r0", "r1"], "r1"),
     ];
     for (free, losers, expected) in cases {
-        assert_eq!(placement(&input_after_losses(free, losers)), expected, "{free:?}, lost by {losers:?}");
+        assert_eq!(
+            placement(&input_after_losses(free, losers)),
+            expected,
+            "{free:?}, lost by {losers:?}"
+        );
     }
 }
 
@@ -161,7 +198,8 @@ fn build_that_waits_for_an_untried_runner_leaves_the_others_to_later_builds() {
 }
 
 #[test]
-fn verification_avoids_the_runner_that_lost_it_and_after_two_losses_prefers_even_the_first_runner() {
+fn verification_avoids_the_runner_that_lost_it_and_after_two_losses_prefers_even_the_first_runner()
+{
     for (free, losers, expected) in [
         (&[4, 4, 1][..], &["r1"][..], "r2"),
         (&[4, 4], &["r1"], "r1"),
@@ -176,7 +214,13 @@ fn verification_avoids_the_runner_that_lost_it_and_after_two_losses_prefers_even
 
 #[test]
 fn waiting_build_has_a_reason() {
-    let builds = [("a", "main", 1, 5), ("a", "main", 1, 4), ("b", "main", 9, 3), ("b", "main", 1, 2), ("gpu", "main", 1, 1)];
+    let builds = [
+        ("a", "main", 1, 5),
+        ("a", "main", 1, 4),
+        ("b", "main", 9, 3),
+        ("b", "main", 1, 2),
+        ("gpu", "main", 1, 1),
+    ];
     let waits = input(1, &[1], &builds).schedule().waits;
     let codes = Vec::from_iter(waits.values().map(BuildWait::code));
     assert_eq!(codes, ["concurrency", "too-large", "runners-busy", "no-matching-runner"]);
@@ -187,16 +231,26 @@ fn waiting_build_has_a_reason() {
 #[test]
 fn pool_grows_by_the_builds_that_it_could_start_and_keeps_its_oldest_runner() {
     use PoolAdvice::{Grow, MayLeave, Stay};
-    let advice = |concurrency, build| Vec::from_iter(advise_pools(&input(concurrency, &[3, 3], &[build; 20])).into_values());
+    let advice = |concurrency, build| {
+        Vec::from_iter(advise_pools(&input(concurrency, &[3, 3], &[build; 20])).into_values())
+    };
     assert_eq!(advice(12, ("a", "main", 1, 0)), [Grow(4), Stay]);
     assert_eq!(advice(12, ("a", "main", 2, 0)), [Grow(12), Stay]);
-    for (concurrency, build) in [(6, ("a", "main", 1, 0)), (12, ("a", "main", 4, 0)), (12, ("gpu", "main", 1, 0))] {
+    for (concurrency, build) in
+        [(6, ("a", "main", 1, 0)), (12, ("a", "main", 4, 0)), (12, ("gpu", "main", 1, 0))]
+    {
         assert_eq!(advice(concurrency, build), [Stay, MayLeave]);
     }
-    for resources in [Resources { cpu_millis: 2000, ..cpus(1) }, Resources { memory: ByteSize(2), ..cpus(1) }] {
+    for resources in
+        [Resources { cpu_millis: 2000, ..cpus(1) }, Resources { memory: ByteSize(2), ..cpus(1) }]
+    {
         let mut input = input(12, &[3, 3], &[("a", "main", 1, 0); 20]);
         input.queue.iter_mut().for_each(|queued| queued.resources = resources);
-        assert_eq!(Vec::from_iter(advise_pools(&input).into_values()), [Grow(12), Stay], "the scarcer one counts: {resources:?}");
+        assert_eq!(
+            Vec::from_iter(advise_pools(&input).into_values()),
+            [Grow(12), Stay],
+            "the scarcer one counts: {resources:?}"
+        );
     }
 }
 
@@ -205,12 +259,17 @@ fn builds_that_find_no_capacity_wait_in_their_order() {
     let mut input = input(9, &[1; 20], &[("a", "main", 1, 0); 50]);
     input.runners.iter_mut().for_each(|capacity| capacity.left = cpus(0));
     let waits = input.schedule().waits;
-    assert_eq!([&waits[&BuildId(1)], &waits[&BuildId(49)]], [&BuildWait::Busy { ahead: 1 }, &BuildWait::Busy { ahead: 49 }]);
+    assert_eq!(
+        [&waits[&BuildId(1)], &waits[&BuildId(49)]],
+        [&BuildWait::Busy { ahead: 1 }, &BuildWait::Busy { ahead: 49 }]
+    );
 }
 
 fn any_input() -> impl Strategy<Value = SchedulerInput> {
     let build = (0usize..3, 0usize..4, 1u32..5, 0u64..12);
-    let build = build.prop_map(|(pipeline, branch, count, minutes)| (PIPELINES[pipeline], BRANCHES[branch], count, minutes));
+    let build = build.prop_map(|(pipeline, branch, count, minutes)| {
+        (PIPELINES[pipeline], BRANCHES[branch], count, minutes)
+    });
     (1u32..5, vec(1u32..9, 0..4), vec(build, 0..20))
         .prop_map(|(concurrency, runners, builds)| input(concurrency, &runners, &builds))
 }

@@ -37,7 +37,9 @@ fn file_and_its_parts_may_reach_their_bounds_and_not_pass_them() {
     };
     check(1 << 20, "too_large", |bytes| "#".repeat(bytes));
     check(64 << 10, "bad_value", |bytes| format!("build.run = '{}'", "x".repeat(bytes)));
-    check(64, "too_many", |count| (0..count).map(|number| format!("service.s{number}.command = ['s']\n")).collect());
+    check(64, "too_many", |count| {
+        (0..count).map(|number| format!("service.s{number}.command = ['s']\n")).collect()
+    });
     check(500, "bad_glob", |bytes| format!("paths = ['{}']", "x".repeat(bytes)));
     check(32, "bad_glob", |pairs| format!("paths = ['{}']", "{a,b}".repeat(pairs)));
     check(32, "bad_value", |bytes| service(&format!("user = '{}'", "x".repeat(bytes))));
@@ -47,7 +49,9 @@ fn file_and_its_parts_may_reach_their_bounds_and_not_pass_them() {
 #[test]
 fn at_most_a_hundred_wrong_values_or_contradictions_are_reported() {
     for value in ["1", "'${port.none}'"] {
-        let text = service(&(0..101).map(|number| format!("env.V{number} = {value}\n")).collect::<String>());
+        let text = service(
+            &(0..101).map(|number| format!("env.V{number} = {value}\n")).collect::<String>(),
+        );
         assert_eq!(PipelineFile::parse(&text).unwrap_err().len(), 100, "{value}");
     }
 }
@@ -55,21 +59,29 @@ fn at_most_a_hundred_wrong_values_or_contradictions_are_reported() {
 #[test]
 fn longest_name_is_suggested_for_itself_with_a_letter_too_many() {
     let name = "t".repeat(63);
-    let found = PipelineFile::parse(&format!("task.{name}.command = ['t']\ndeploy.x.before = '{name}s'")).unwrap_err();
+    let found =
+        PipelineFile::parse(&format!("task.{name}.command = ['t']\ndeploy.x.before = '{name}s'"))
+            .unwrap_err();
     assert_eq!(found[0].help, Some(format!("did you mean \"{name}\"?")));
 }
 
 #[test]
 fn variables_set_without_a_build_have_the_bounds_of_a_file() {
     let set = |text: &str, variables: BTreeMap<String, Option<String>>| {
-        parse(text).with_variables(&"production".parse().unwrap(), variables).err().map(|found| found.code)
+        parse(text)
+            .with_variables(&"production".parse().unwrap(), variables)
+            .err()
+            .map(|found| found.code)
     };
-    let variables = |count| set("", (0..count).map(|number| (format!("V{number}"), Some(String::new()))).collect());
+    let variables = |count| {
+        set("", (0..count).map(|number| (format!("V{number}"), Some(String::new()))).collect())
+    };
     assert_eq!([256, 257].map(variables), [None, Some("too_large")]);
     let bytes = |bytes: usize| set("", [("V".to_owned(), Some("x".repeat(bytes - 1)))].into());
     assert_eq!([1 << 20, (1 << 20) + 1].map(bytes), [None, Some("too_large")]);
     let environments = |count| {
-        let others: String = (1..count).map(|number| format!("[environment.e{number}]\n")).collect();
+        let others: String =
+            (1..count).map(|number| format!("[environment.e{number}]\n")).collect();
         set(&others, [("V".to_owned(), Some(String::new()))].into())
     };
     assert_eq!([64, 65].map(environments), [None, Some("too_large")]);

@@ -1,7 +1,8 @@
 //! The whole vocabulary is read, kept and printed.
 
 use crate::pipeline_file::{
-    Health, Image, Network, Order, Port, Probe, SecretUse, Signal, Spread, Start, Strategy, Thousandths,
+    Health, Image, Network, Order, Port, Probe, SecretUse, Signal, Spread, Start, Strategy,
+    Thousandths,
     tests::{EXAMPLE, PipelineFile, parse, printed},
 };
 use crate::units::{Amount, BasisPoints, ByteSize, Millis};
@@ -21,8 +22,14 @@ fn the_example_says_what_it_seems_to_say() {
     let api = &file.service[&"api".parse().unwrap()];
     assert_eq!(api.start, Start::Beside);
     assert_eq!(api.ports[&"http".parse().unwrap()], Port::Auto);
-    assert_eq!(file.service[&"worker".parse().unwrap()].ports[&"metrics".parse().unwrap()], Port::Fixed(8081));
-    assert_eq!(api.health.probe(), Probe::Http { port: &"http".parse().unwrap(), path: "/healthz" });
+    assert_eq!(
+        file.service[&"worker".parse().unwrap()].ports[&"metrics".parse().unwrap()],
+        Port::Fixed(8081)
+    );
+    assert_eq!(
+        api.health.probe(),
+        Probe::Http { port: &"http".parse().unwrap(), path: "/healthz" }
+    );
     assert_eq!((api.stop.signal, api.stop.drain), (Signal::Term, Millis::from_secs(10)));
     assert_eq!(api.secrets["TLS_KEY"], SecretUse::File("tls_key".to_owned()));
     let production = "production".parse().unwrap();
@@ -43,8 +50,15 @@ fn little_is_needed() {
     );
     let web = &file.service[&"web".parse().unwrap()];
     let http = "http".parse().unwrap();
-    assert_eq!(web.health.probe(), Probe::Http { port: &http, path: "/" }, "the only port is meant");
-    assert_eq!(web.health, Health { port: Some(http.clone()), http: Some("/".to_owned()), ..Health::default() });
+    assert_eq!(
+        web.health.probe(),
+        Probe::Http { port: &http, path: "/" },
+        "the only port is meant"
+    );
+    assert_eq!(
+        web.health,
+        Health { port: Some(http.clone()), http: Some("/".to_owned()), ..Health::default() }
+    );
     assert_eq!((web.start, web.stop.drain), (Start::Beside, Millis::from_secs(10)));
     let deploy = file.deploy_to(&"anywhere".parse().unwrap());
     assert_eq!((deploy.bake, deploy.max_unavailable), (Millis::from_secs(300), share(1000)));
@@ -57,7 +71,10 @@ fn defaults_follow_what_is_said() {
         "service.a = { command = ['a'], ports = { http = 80 } }\nservice.b = { command = ['b'] }\nservice.c = { image = 'c:1' }\n[deploy.test]\nstrategy = 'rolling'",
     );
     let start = |name: &str| file.service[&name.parse().unwrap()].start;
-    assert_eq!([start("a"), start("b"), start("c")], [Start::InPlace, Start::Beside, Start::Beside]);
+    assert_eq!(
+        [start("a"), start("b"), start("c")],
+        [Start::InPlace, Start::Beside, Start::Beside]
+    );
     assert_eq!(file.service[&"b".parse().unwrap()].stop.drain, Millis(0));
     let deploy = file.deploy_to(&"test".parse().unwrap());
     assert_eq!((deploy.bake, deploy.waves), (Millis(0), vec![share(10_000)]));
@@ -65,7 +82,9 @@ fn defaults_follow_what_is_said() {
 
 #[test]
 fn service_has_the_user_folders_and_signal_that_are_written() {
-    let file = parse("[service.a]\ncommand = ['a']\nuser = 'www-data'\ndata = ['state', '/srv/a']\nstop.signal = 'QUIT'");
+    let file = parse(
+        "[service.a]\ncommand = ['a']\nuser = 'www-data'\ndata = ['state', '/srv/a']\nstop.signal = 'QUIT'",
+    );
     let service = &file.service[&"a".parse().unwrap()];
     assert_eq!((service.user.as_deref(), service.stop.signal.name()), (Some("www-data"), "QUIT"));
     assert_eq!(service.data, ["state", "/srv/a"]);
@@ -80,14 +99,23 @@ fn traffic_goes_to_the_port_named_http_else_the_probed_one_else_the_only_one() {
         ("ports = { admin = 81, web = 80 }", None),
     ] {
         let file = parse(&format!("[service.a]\ncommand = ['a']\n{lines}"));
-        assert_eq!(file.service[&"a".parse().unwrap()].traffic_port().map(|port| port.as_str()), expected, "{lines}");
+        assert_eq!(
+            file.service[&"a".parse().unwrap()].traffic_port().map(|port| port.as_str()),
+            expected,
+            "{lines}"
+        );
     }
 }
 
 #[test]
 fn traffic_may_stay_the_same_from_one_wave_to_the_next() {
-    let file = parse("service.a = { command = ['a'], ports.http = 'auto' }\ndeploy.x.traffic = ['5%', '5%', '50%', '100%']");
-    assert_eq!(file.deploy_to(&"x".parse().unwrap()).traffic, [500, 500, 5000, 10_000].map(BasisPoints));
+    let file = parse(
+        "service.a = { command = ['a'], ports.http = 'auto' }\ndeploy.x.traffic = ['5%', '5%', '50%', '100%']",
+    );
+    assert_eq!(
+        file.deploy_to(&"x".parse().unwrap()).traffic,
+        [500, 500, 5000, 10_000].map(BasisPoints)
+    );
 }
 
 #[test]
@@ -95,9 +123,10 @@ fn state_keeps_it_whole_in_any_encoding() {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Around(u8, PipelineFile, u8);
     let file = parse(EXAMPLE);
-    for bytes in
-        [rmp_serde::to_vec(&Around(1, file.clone(), 2)).unwrap(), rmp_serde::to_vec_named(&Around(1, file.clone(), 2)).unwrap()]
-    {
+    for bytes in [
+        rmp_serde::to_vec(&Around(1, file.clone(), 2)).unwrap(),
+        rmp_serde::to_vec_named(&Around(1, file.clone(), 2)).unwrap(),
+    ] {
         let back: Around = rmp_serde::from_slice(&bytes).unwrap();
         assert_eq!((back.0, &back.1, back.2), (1, &file, 2));
         assert!(bytes.len() < 4096, "{} bytes", bytes.len());
@@ -108,9 +137,15 @@ fn state_keeps_it_whole_in_any_encoding() {
 
 #[test]
 fn json_keeps_an_image_a_network_and_a_size_that_is_not_round() {
-    let json = serde_json::to_string(&parse("[build]\nimage = 'debian:13'\nnetwork = ['a.test']\nmemory = '1500MB'")).unwrap();
+    let json = serde_json::to_string(&parse(
+        "[build]\nimage = 'debian:13'\nnetwork = ['a.test']\nmemory = '1500MB'",
+    ))
+    .unwrap();
     let build = serde_json::from_str::<PipelineFile>(&json).unwrap().build;
-    assert_eq!((build.image, build.memory), (Image::Oci("debian:13".to_owned()), ByteSize(1_500_000_000)));
+    assert_eq!(
+        (build.image, build.memory),
+        (Image::Oci("debian:13".to_owned()), ByteSize(1_500_000_000))
+    );
     assert_eq!(build.network, Network::Allow(vec!["a.test:443".parse().unwrap()]));
 }
 
@@ -143,13 +178,22 @@ fn an_older_or_newer_version_can_read_it() {
         run: &'static str,
         entangled: bool,
     }
-    let newer = Newer { paths: vec!["a/**".to_owned()], build: NewerBuild { run: "make", entangled: true }, quantum: 7 };
+    let newer = Newer {
+        paths: vec!["a/**".to_owned()],
+        build: NewerBuild { run: "make", entangled: true },
+        quantum: 7,
+    };
     let packed = rmp_serde::to_vec_named(&newer).unwrap();
     let mut bytes = Vec::new();
-    serde::Serializer::serialize_bytes(&mut rmp_serde::Serializer::new(&mut bytes), &packed).unwrap();
+    serde::Serializer::serialize_bytes(&mut rmp_serde::Serializer::new(&mut bytes), &packed)
+        .unwrap();
     let file: PipelineFile = rmp_serde::from_slice(&bytes).unwrap();
     assert_eq!((file.paths, file.build.run.as_deref()), (vec!["a/**".to_owned()], Some("make")));
-    assert_eq!(file.build.memory, ByteSize(2 << 30), "what an older version did not write has its default");
+    assert_eq!(
+        file.build.memory,
+        ByteSize(2 << 30),
+        "what an older version did not write has its default"
+    );
 }
 
 #[test]

@@ -15,7 +15,8 @@ use crate::pipeline_file::{Diagnostic, PipelineFile};
 const EXAMPLE: &str = include_str!("../../../../../config/swell.example.toml");
 
 fn parse(text: &str) -> PipelineFile {
-    PipelineFile::parse(text).unwrap_or_else(|found| panic!("{}", super::render_all(&found, "swell.toml", text)))
+    PipelineFile::parse(text)
+        .unwrap_or_else(|found| panic!("{}", super::render_all(&found, "swell.toml", text)))
 }
 
 /// `line:column code: message (help)` of each problem.
@@ -27,13 +28,18 @@ fn listed(found: &[Diagnostic]) -> Vec<String> {
     found.iter().map(line).collect()
 }
 
-/// The file as TOML. An empty list is how a list that was not given is kept, and some may not be written empty.
+/// The file as TOML. An empty list is how a list that was not given is kept, and some may not be
+/// written empty.
 fn printed(file: &PipelineFile) -> String {
     fn without_empty_lists(table: toml::Table) -> toml::Table {
-        let kept = table.into_iter().filter(|(_, value)| value.as_array().is_none_or(|list| !list.is_empty()));
+        let kept = table
+            .into_iter()
+            .filter(|(_, value)| value.as_array().is_none_or(|list| !list.is_empty()));
         let inner = |value| match value {
             toml::Value::Table(table) => toml::Value::Table(without_empty_lists(table)),
-            toml::Value::Array(items) => toml::Value::Array(items.into_iter().map(inner_item).collect()),
+            toml::Value::Array(items) => {
+                toml::Value::Array(items.into_iter().map(inner_item).collect())
+            }
             other => other,
         };
         kept.map(|(key, value)| (key, inner(value))).collect()

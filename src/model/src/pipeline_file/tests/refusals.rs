@@ -12,10 +12,22 @@ fn refused(text: &str) -> Vec<String> {
 #[test]
 fn each_mistake_is_reported_with_its_place_and_a_way_out() {
     let cases: &[(&str, &[&str])] = &[
-        ("[build]\nmemroy = \"4GiB\"\n", &["2:1 unknown_key: unknown key `memroy` in `build` (did you mean `memory`?)"]),
-        ("[build]\nmamori = \"4GiB\"\n", &["2:1 unknown_key: unknown key `mamori` in `build` (did you mean `memory`?)"]),
-        ("[build]\nrun = \" \"\n", &["2:7 bad_value: `build.run`: an empty text; write one such as \"make\""]),
-        ("[build]\ncpu = 0x10\n", &["2:7 wrong_type: `build.cpu` must be a number such as 1.5, found a whole number"]),
+        (
+            "[build]\nmemroy = \"4GiB\"\n",
+            &["2:1 unknown_key: unknown key `memroy` in `build` (did you mean `memory`?)"],
+        ),
+        (
+            "[build]\nmamori = \"4GiB\"\n",
+            &["2:1 unknown_key: unknown key `mamori` in `build` (did you mean `memory`?)"],
+        ),
+        (
+            "[build]\nrun = \" \"\n",
+            &["2:7 bad_value: `build.run`: an empty text; write one such as \"make\""],
+        ),
+        (
+            "[build]\ncpu = 0x10\n",
+            &["2:7 wrong_type: `build.cpu` must be a number such as 1.5, found a whole number"],
+        ),
         ("[biuld]\n", &["1:2 unknown_key: unknown key `biuld` (did you mean `build`?)"]),
         (
             "[build]\nwhatever = 1\n",
@@ -23,7 +35,10 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
                 "2:1 unknown_key: unknown key `whatever` in `build` (known here: cpu, disk, env, history, image, memory, network, run, secrets, timeout)",
             ],
         ),
-        ("[build]\ncpu = \"two\"\n", &["2:7 wrong_type: `build.cpu` must be a number such as 1.5, found a text"]),
+        (
+            "[build]\ncpu = \"two\"\n",
+            &["2:7 wrong_type: `build.cpu` must be a number such as 1.5, found a text"],
+        ),
         (
             "[build]\nmemory = \"4Gb\"\ntimeout = 30\n",
             &[
@@ -31,7 +46,10 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
                 "3:11 wrong_type: `build.timeout` must be a text such as \"30s\", found a whole number",
             ],
         ),
-        ("[build]\ntimeout = \"0s\"\n", &["2:11 out_of_range: `build.timeout` is out of range (from 1s to 7d is possible)"]),
+        (
+            "[build]\ntimeout = \"0s\"\n",
+            &["2:11 out_of_range: `build.timeout` is out of range (from 1s to 7d is possible)"],
+        ),
         (
             "[build]\nnetwork = [\"*.example.com\"]\n",
             &[
@@ -53,15 +71,25 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
                 "2:10 bad_value: `../x` leads out of the workspace (write it relative to the workspace)",
             ],
         ),
-        ("[[cache]]\nkey = []\npaths = [\"a\"]\n", &["2:7 bad_value: `cache[0].key` names no file"]),
-        ("[test]\n", &["1:2 missing_key: `test` has no `run` (add a line such as `run = \"make check\"`)"]),
+        (
+            "[[cache]]\nkey = []\npaths = [\"a\"]\n",
+            &["2:7 bad_value: `cache[0].key` names no file"],
+        ),
+        (
+            "[test]\n",
+            &["1:2 missing_key: `test` has no `run` (add a line such as `run = \"make check\"`)"],
+        ),
         (
             "paths = [\"docs/\", \"a[\"]\n",
-            &["1:10 bad_glob: `docs/` matches no file: names are relative to the repository's root (write \"docs/**\")"],
+            &[
+                "1:10 bad_glob: `docs/` matches no file: names are relative to the repository's root (write \"docs/**\")",
+            ],
         ),
         (
             "[service.Web]\ncommand = [\"a\"]\n",
-            &["1:10 bad_name: `Web` is not a service's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit"],
+            &[
+                "1:10 bad_name: `Web` is not a service's name: up to 63 of `a-z 0-9 - _ .`, beginning with a letter or a digit",
+            ],
         ),
         (
             "[service.a]\n",
@@ -71,11 +99,15 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[service.a]\ncommand = []\n",
-            &["2:11 bad_value: `service.a.command` names no program (write one such as [\"bin/api\"])"],
+            &[
+                "2:11 bad_value: `service.a.command` names no program (write one such as [\"bin/api\"])",
+            ],
         ),
         (
             "[service.a]\ncommand = \"bin/a\"\n",
-            &["2:11 wrong_type: `service.a.command` must be a list of texts such as [\"bin/api\", \"--verbose\"], found a text"],
+            &[
+                "2:11 wrong_type: `service.a.command` must be a list of texts such as [\"bin/api\", \"--verbose\"], found a text",
+            ],
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nports = { http = 0, admin = \"any\" }\n",
@@ -98,11 +130,15 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nhealth = { http = \"healthz\" }\n",
-            &["3:19 bad_value: `healthz` is not the path of a request (write one such as \"/healthz\")"],
+            &[
+                "3:19 bad_value: `healthz` is not the path of a request (write one such as \"/healthz\")",
+            ],
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nports = { x = \"auto\", y = \"auto\" }\nhealth = { http = \"/\" }\n",
-            &["4:19 missing_key: `service.a.health` does not say which port to ask (its ports are: x, y)"],
+            &[
+                "4:19 missing_key: `service.a.health` does not say which port to ask (its ports are: x, y)",
+            ],
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nhealth = { command = [\"x\"], port = \"y\", interval = \"0s\" }\n",
@@ -113,7 +149,9 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nports = { http = 80 }\n[service.b]\ncommand = [\"b\"]\nports = { web = 80 }\n",
-            &["6:17 contradiction: port 80 is already `service.a.ports.http` (give it another number, or \"auto\")"],
+            &[
+                "6:17 contradiction: port 80 is already `service.a.ports.http` (give it another number, or \"auto\")",
+            ],
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nenv = { \"1A\" = \"x\", B = 1, P = \"x\" }\nsecrets = { P = \"p\" }\n",
@@ -130,9 +168,14 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[service.a]\ncommand = [\"a\"]\nenv = { P = \"x\" }\nsecrets = { P = \"p\" }\n",
-            &["4:17 contradiction: `P` is set by `service.a.env` and by `service.a.secrets` (remove one of the two)"],
+            &[
+                "4:17 contradiction: `P` is set by `service.a.env` and by `service.a.secrets` (remove one of the two)",
+            ],
         ),
-        ("[deploy.x]\nwaves = [1, \"10%\"]\n", &["2:9 bad_waves: the last wave is not 100% (add \"100%\" at the end)"]),
+        (
+            "[deploy.x]\nwaves = [1, \"10%\"]\n",
+            &["2:9 bad_waves: the last wave is not 100% (add \"100%\" at the end)"],
+        ),
         (
             "[deploy.x]\nwaves = [\"50%\", \"10%\", \"100%\"]\n",
             &[
@@ -145,21 +188,31 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
                 "2:17 bad_waves: wave 10% adds no target to those before it (each wave says how many are changed when it is done: let them grow)",
             ],
         ),
-        ("[deploy.x]\nwaves = [\"100%\", 5]\n", &["2:10 bad_waves: 100% is not the last wave (remove the waves after it)"]),
+        (
+            "[deploy.x]\nwaves = [\"100%\", 5]\n",
+            &["2:10 bad_waves: 100% is not the last wave (remove the waves after it)"],
+        ),
         (
             "[deploy.x]\nwaves = [0, \"100%\"]\n",
             &[
                 "2:10 bad_waves: wave 0 adds no target to those before it (each wave says how many are changed when it is done: let them grow)",
             ],
         ),
-        ("[deploy.x]\nwaves = []\n", &["2:9 bad_waves: the last wave is not 100% (add \"100%\" at the end)"]),
+        (
+            "[deploy.x]\nwaves = []\n",
+            &["2:9 bad_waves: the last wave is not 100% (add \"100%\" at the end)"],
+        ),
         (
             "[deploy.x]\nwaves = [\"110%\"]\n",
-            &["2:10 bad_value: `deploy.x.waves[0]`: `110%` is not a count such as `3` or a share such as `10%`"],
+            &[
+                "2:10 bad_value: `deploy.x.waves[0]`: `110%` is not a count such as `3` or a share such as `10%`",
+            ],
         ),
         (
             "[deploy.x]\nstrategy = \"rolling\"\nwaves = [1, \"100%\"]\n",
-            &["3:9 contradiction: only a canary has waves (remove `waves`, or write `strategy = \"canary\"`)"],
+            &[
+                "3:9 contradiction: only a canary has waves (remove `waves`, or write `strategy = \"canary\"`)",
+            ],
         ),
         (
             "[deploy.x]\nstrategy = \"cannary\"\n",
@@ -169,7 +222,9 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[deploy.x]\nmax_unavailable = 0\n",
-            &["2:19 bad_value: `deploy.x.max_unavailable` is 0: then no target may ever be changed (write at least 1)"],
+            &[
+                "2:19 bad_value: `deploy.x.max_unavailable` is 0: then no target may ever be changed (write at least 1)",
+            ],
         ),
         (
             "[deploy.x]\nbefore = \"migrat\"\nafter = \"smoke\"\n[task.migrate]\ncommand = [\"m\"]\n",
@@ -196,7 +251,10 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
                 "5:11 contradiction: 2 traffic steps for 4 waves (write one step for each of `waves`, of which there are four by default)",
             ],
         ),
-        ("[deploy.x]\ntraffic = [\"50%\", \"10%\"]\n", &["2:19 bad_traffic: traffic goes back to 10% (let the steps grow)"]),
+        (
+            "[deploy.x]\ntraffic = [\"50%\", \"10%\"]\n",
+            &["2:19 bad_traffic: traffic goes back to 10% (let the steps grow)"],
+        ),
         (
             "[deploy.x]\ngates = [{ http = \"/a\", prometheus = \"b\" }, { prometheus = \"q\" }, {}]\n",
             &[
@@ -217,7 +275,9 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
         ),
         (
             "[service.a]\ncommand = [\"a\"]\n[environment.e]\nenv = { L = \"${port.http}\" }\n",
-            &["4:13 undefined: `${port.http}`: there is no port `http` (add `http` to the service's `ports`)"],
+            &[
+                "4:13 undefined: `${port.http}`: there is no port `http` (add `http` to the service's `ports`)",
+            ],
         ),
         (
             "service = 1\ncache = 2\n",
@@ -234,7 +294,9 @@ fn each_mistake_is_reported_with_its_place_and_a_way_out() {
 
 #[test]
 fn mistake_hides_no_contradiction_of_another_section_and_causes_none() {
-    let codes = |text: &str| Vec::from_iter(PipelineFile::parse(text).unwrap_err().iter().map(|found| found.code));
+    let codes = |text: &str| {
+        Vec::from_iter(PipelineFile::parse(text).unwrap_err().iter().map(|found| found.code))
+    };
     assert_eq!(codes("service.a.command = 1\n[service.b]"), ["wrong_type", "missing_key"]);
     assert_eq!(codes("task.migrate = 1\ndeploy.x.before = 'migrate'"), ["wrong_type"]);
 }
@@ -242,7 +304,12 @@ fn mistake_hides_no_contradiction_of_another_section_and_causes_none() {
 #[test]
 fn malformed_unit_user_or_data_folder_is_refused() {
     let units = ["image = 'a b'", "image = '../a'", "health.host = '${target}'"];
-    for line in units.into_iter().chain(["user = 'a:b'", "user = '-a'", "data = ['/']", "data = ['a/../..']"]) {
+    for line in units.into_iter().chain([
+        "user = 'a:b'",
+        "user = '-a'",
+        "data = ['/']",
+        "data = ['a/../..']",
+    ]) {
         let found = refused(&format!("[service.a]\n{line}"));
         assert!(found.len() == 1 && found[0].contains("bad_value"), "{line}: {found:?}");
     }
@@ -274,7 +341,10 @@ fn a_problem_is_shown_with_its_line() {
 fn a_long_line_is_cut_around_the_problem() {
     let text = format!("build = {{ env = {{ A = \"{}\" }}, memroy = \"4GiB\" }}", "x".repeat(500));
     let shown = PipelineFile::parse(&text).unwrap_err()[0].render("swell.toml", &text);
-    assert!(shown.contains("memroy = ") && shown.lines().all(|line| line.chars().count() < 200), "{shown}");
+    assert!(
+        shown.contains("memroy = ") && shown.lines().all(|line| line.chars().count() < 200),
+        "{shown}"
+    );
     let lines: Vec<&str> = shown.lines().collect();
     assert_eq!(lines[3].find("memroy"), lines[4].find('^'), "{shown}");
 }
@@ -284,7 +354,10 @@ fn line_is_cut_40_columns_before_a_problem_that_more_than_120_precede() {
     for (before, shown_before) in [(120, 120), (121, 40)] {
         let text = format!("{}biuld = 1", " ".repeat(before));
         let shown = PipelineFile::parse(&text).unwrap_err()[0].render("swell.toml", &text);
-        assert!(shown.contains(&format!(" 1 | {}biuld = 1\n", " ".repeat(shown_before))), "{shown}");
+        assert!(
+            shown.contains(&format!(" 1 | {}biuld = 1\n", " ".repeat(shown_before))),
+            "{shown}"
+        );
     }
 }
 
@@ -292,10 +365,15 @@ fn line_is_cut_40_columns_before_a_problem_that_more_than_120_precede() {
 fn sizes_are_bounded() {
     let large = format!("# {}", "x".repeat(FILE_BYTES_MAX));
     assert_eq!(PipelineFile::parse(&large).unwrap_err()[0].code, "too_large");
-    let services: String = (0..65).map(|number| format!("[service.s{number}]\ncommand = [\"s\"]\n")).collect();
-    assert_eq!(PipelineFile::parse(&services).unwrap_err()[0].message, "`service` has 65 entries, at most 64 are possible");
+    let services: String =
+        (0..65).map(|number| format!("[service.s{number}]\ncommand = [\"s\"]\n")).collect();
+    assert_eq!(
+        PipelineFile::parse(&services).unwrap_err()[0].message,
+        "`service` has 65 entries, at most 64 are possible"
+    );
     let waves: String = (1..33).map(|number| format!("{number}, ")).collect();
-    let found = PipelineFile::parse(&format!("[deploy.x]\nwaves = [{waves} \"100%\"]")).unwrap_err();
+    let found =
+        PipelineFile::parse(&format!("[deploy.x]\nwaves = [{waves} \"100%\"]")).unwrap_err();
     assert_eq!(found[0].message, "`deploy.x.waves` has 33 entries, at most 32 are possible");
     let nested = format!("paths = {}{}", "[".repeat(50_000), "]".repeat(50_000));
     assert_eq!(PipelineFile::parse(&nested).unwrap_err()[0].code, "syntax");
@@ -305,12 +383,24 @@ fn sizes_are_bounded() {
 
 #[test]
 fn build_reaches_only_single_hosts() {
-    let read = |network: &str| PipelineFile::parse(&format!("[build]\nnetwork = {network}\n")).map(|file| file.build.network);
+    let read = |network: &str| {
+        PipelineFile::parse(&format!("[build]\nnetwork = {network}\n"))
+            .map(|file| file.build.network)
+    };
     let hosts = ["registry.example.com:443", "10.0.0.1:8080"];
-    assert_eq!(read(&format!("{hosts:?}")).unwrap(), Network::Allow(hosts.map(|host| host.parse().unwrap()).to_vec()));
-    assert_eq!(read("['a.test', 'A.test:443']").unwrap(), Network::Allow(vec!["a.test:443".parse().unwrap()]), "each once");
+    assert_eq!(
+        read(&format!("{hosts:?}")).unwrap(),
+        Network::Allow(hosts.map(|host| host.parse().unwrap()).to_vec())
+    );
+    assert_eq!(
+        read("['a.test', 'A.test:443']").unwrap(),
+        Network::Allow(vec!["a.test:443".parse().unwrap()]),
+        "each once"
+    );
     assert_eq!((read("\"none\"").unwrap(), read("[]").unwrap()), (Network::None, Network::None));
-    for bad in ["[::1]:8080", ":443", "a b:443", "https://a:443", "me@a:443", "*.a:443", "a:0", "a:http"] {
+    for bad in
+        ["[::1]:8080", ":443", "a b:443", "https://a:443", "me@a:443", "*.a:443", "a:0", "a:http"]
+    {
         assert!(read(&format!("[{bad:?}]")).is_err(), "{bad}");
     }
 }
@@ -320,7 +410,10 @@ fn glob_that_is_nested_deeply_or_very_long_is_refused_and_overflows_no_stack() {
     for glob in ["{".repeat(32_000) + "a" + &"}".repeat(32_000), "?".repeat(60_000)] {
         assert!(refused(&format!("paths = ['{glob}']"))[0].contains("bad_glob"));
         assert!(refused(&format!("paths_ignore = ['{glob}']"))[0].contains("bad_glob"));
-        assert!(refused(&format!("[[cache]]\nkey = ['{glob}']\npaths = ['deps']"))[0].contains("bad_value"));
+        assert!(
+            refused(&format!("[[cache]]\nkey = ['{glob}']\npaths = ['deps']"))[0]
+                .contains("bad_value")
+        );
     }
 }
 
@@ -328,8 +421,13 @@ fn glob_that_is_nested_deeply_or_very_long_is_refused_and_overflows_no_stack() {
 fn branch_pattern_that_cannot_be_compiled_matches_nothing_and_does_not_panic() {
     for (depth, matches) in [(2, true), (300, false), (32_000, false)] {
         let pattern = "{".repeat(depth) + "main" + &"}".repeat(depth);
-        let text = format!("[service.app]\ncommand = ['app']\n[deploy.production]\nauto = ['{pattern}']");
+        let text =
+            format!("[service.app]\ncommand = ['app']\n[deploy.production]\nauto = ['{pattern}']");
         let file = PipelineFile::parse(&text).unwrap();
-        assert_eq!(file.deploy.values().any(|deploy| deploy.is_automatic_for("main")), matches, "{depth}");
+        assert_eq!(
+            file.deploy.values().any(|deploy| deploy.is_automatic_for("main")),
+            matches,
+            "{depth}"
+        );
     }
 }

@@ -31,7 +31,8 @@ fn resolve<'s>(root: &'s Value, schema: &'s Value) -> &'s Value {
     }
 }
 
-/// Walks a value along its schema: every key must be known there, and every table must refuse unknown keys.
+/// Walks a value along its schema: every key must be known there, and every table must refuse
+/// unknown keys.
 fn walk(root: &Value, schema: &Value, value: &Value, path: &str) {
     let schema = resolve(root, schema);
     let is_alternative_of = |one: &&Value| match value {
@@ -42,18 +43,32 @@ fn walk(root: &Value, schema: &Value, value: &Value, path: &str) {
     };
     if let Some(any_of) = schema["anyOf"].as_array() {
         let one = any_of.iter().map(|one| resolve(root, one)).find(is_alternative_of);
-        return walk(root, one.unwrap_or_else(|| panic!("{path}: nothing in {schema} fits {value}")), value, path);
+        return walk(
+            root,
+            one.unwrap_or_else(|| panic!("{path}: nothing in {schema} fits {value}")),
+            value,
+            path,
+        );
     }
     if let Some((one_of, object)) = schema["oneOf"].as_array().zip(value.as_object()) {
-        let one = one_of.iter().find(|one| object.keys().any(|key| one["properties"].get(key).is_some()));
-        return walk(root, one.unwrap_or_else(|| panic!("{path}: nothing in {schema} fits {value}")), value, path);
+        let one =
+            one_of.iter().find(|one| object.keys().any(|key| one["properties"].get(key).is_some()));
+        return walk(
+            root,
+            one.unwrap_or_else(|| panic!("{path}: nothing in {schema} fits {value}")),
+            value,
+            path,
+        );
     }
     match value {
         Value::Object(object) => {
             for (key, value) in object.iter().filter(|(_, value)| !value.is_null()) {
                 let inner = match schema["properties"].get(key) {
                     Some(inner) => {
-                        assert_eq!(schema["additionalProperties"], false, "{path} accepts unknown keys");
+                        assert_eq!(
+                            schema["additionalProperties"], false,
+                            "{path} accepts unknown keys"
+                        );
                         inner
                     }
                     None => {
@@ -65,7 +80,9 @@ fn walk(root: &Value, schema: &Value, value: &Value, path: &str) {
                 walk(root, inner, value, &format!("{path}.{key}"));
             }
         }
-        Value::Array(items) => items.iter().for_each(|item| walk(root, &schema["items"], item, path)),
+        Value::Array(items) => {
+            items.iter().for_each(|item| walk(root, &schema["items"], item, path))
+        }
         Value::String(_) => assert!(
             schema["type"] == "string"
                 || schema.get("enum").is_some()
@@ -73,7 +90,10 @@ fn walk(root: &Value, schema: &Value, value: &Value, path: &str) {
                 || schema.get("oneOf").is_some(),
             "{path}: {schema}"
         ),
-        Value::Number(_) => assert!(matches!(schema["type"].as_str(), Some("number" | "integer")), "{path}: {schema}"),
+        Value::Number(_) => assert!(
+            matches!(schema["type"].as_str(), Some("number" | "integer")),
+            "{path}: {schema}"
+        ),
         Value::Bool(_) => assert_eq!(schema["type"], "boolean", "{path}"),
         Value::Null => {}
     }
@@ -98,8 +118,13 @@ fn every_table_refuses_unknown_keys() {
             open.push(path.clone());
         }
         match schema {
-            Value::Object(object) => object.iter().for_each(|(key, inner)| visit(inner, format!("{path}/{key}"), open)),
-            Value::Array(items) => items.iter().enumerate().for_each(|(at, inner)| visit(inner, format!("{path}/{at}"), open)),
+            Value::Object(object) => {
+                object.iter().for_each(|(key, inner)| visit(inner, format!("{path}/{key}"), open))
+            }
+            Value::Array(items) => items
+                .iter()
+                .enumerate()
+                .for_each(|(at, inner)| visit(inner, format!("{path}/{at}"), open)),
             _ => {}
         }
     }
@@ -108,7 +133,8 @@ fn every_table_refuses_unknown_keys() {
     assert!(!schema.to_string().contains("null"), "TOML has no null");
 }
 
-/// The parser lists the keys that it knows when one is like none of them: they must be those of the schema.
+/// The parser lists the keys that it knows when one is like none of them: they must be those of the
+/// schema.
 #[test]
 fn parser_and_schema_know_the_same_keys() {
     let schema = json_schema();
@@ -139,10 +165,15 @@ fn parser_and_schema_know_the_same_keys() {
     assert_eq!(definitions, sections[1..].iter().map(|(_, name)| *name).collect());
     for (header, name) in sections {
         let found = PipelineFile::parse(&format!("{header}\nzzzzzzzzzz = 1\n")).unwrap_err();
-        let help = found.iter().find(|found| found.code == "unknown_key").and_then(|found| found.help.clone()).unwrap();
+        let help = found
+            .iter()
+            .find(|found| found.code == "unknown_key")
+            .and_then(|found| found.help.clone())
+            .unwrap();
         let read: BTreeSet<&str> = help.strip_prefix("known here: ").unwrap().split(", ").collect();
         let definition = if name.is_empty() { &schema } else { &schema["$defs"][name] };
-        let published: BTreeSet<&str> = definition["properties"].as_object().unwrap().keys().map(String::as_str).collect();
+        let published: BTreeSet<&str> =
+            definition["properties"].as_object().unwrap().keys().map(String::as_str).collect();
         assert_eq!(read, published, "{header}");
     }
 }

@@ -13,7 +13,10 @@ use crate::{
         EndReason, Gate, Purpose, RollbackReason, Rollout, RolloutHead, RolloutState,
         apply::{
             create::quarantine,
-            steps::{end, illegal, lease_stable, move_to, named_event, open, open_batch, open_head, save, save_head},
+            steps::{
+                end, illegal, lease_stable, move_to, named_event, open, open_batch, open_head,
+                save, save_head,
+            },
             traffic,
         },
         availability,
@@ -25,7 +28,11 @@ use crate::{
 };
 
 /// Aborts a rollout, from every state that is not an end.
-pub(crate) fn abort<T: Tables>(context: &mut Context<'_, T>, id: RolloutId, why: Option<String>) -> Result<Subject, RuleError> {
+pub(crate) fn abort<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: RolloutId,
+    why: Option<String>,
+) -> Result<Subject, RuleError> {
     let mut rollout = open_head(context, id, RefusedStep::Abort)?;
     named_event(context, &rollout, EventKind::RolloutAbortRequested).why_given(why.as_ref());
     if rollout.state == RolloutState::RollingBack {
@@ -57,7 +64,8 @@ pub(crate) fn begin<T: Tables>(
     save(context, rollout)
 }
 
-/// Moves a rollout to its rollback: takes the traffic from its release, quarantines the release where it is to blame, and ends a pause.
+/// Moves a rollout to its rollback: takes the traffic from its release, quarantines the release
+/// where it is to blame, and ends a pause.
 fn turn_back<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &mut RolloutHead,
@@ -71,8 +79,12 @@ fn turn_back<T: Tables>(
     move_to(context, rollout, RolloutState::RollingBack, Some(&reason))?;
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     traffic::withdraw(context, &mut deployment, rollout);
-    // The release of a rollback was deployed before, and so was the stable one where it is deployed once more: neither is to blame.
-    if rollout.purpose == Purpose::Deploy && rollout.stable.as_ref() != Some(&rollout.release) && rollout.has_tried_release() {
+    // The release of a rollback was deployed before, and so was the stable one where it is deployed
+    // once more: neither is to blame.
+    if rollout.purpose == Purpose::Deploy
+        && rollout.stable.as_ref() != Some(&rollout.release)
+        && rollout.has_tried_release()
+    {
         quarantine(context, &mut deployment, &rollout.release, rollout.id, reason.clone())?;
     }
     context.put_deployment(&mut deployment)?;
@@ -93,7 +105,8 @@ pub(crate) fn revert_targets<T: Tables>(
     if rollout.state != RolloutState::RollingBack || !targets.is_subset(&rollout.touched()) {
         return Err(illegal(&rollout, RefusedStep::RevertOthers));
     }
-    // Targets that missed the deadline do not hold up the others. It starts anew for those of this step, which count.
+    // Targets that missed the deadline do not hold up the others. It starts anew for those of this
+    // step, which count.
     rollout.sets.given_up = rollout.given_up();
     rollout.elapsed = Millis(0);
     lease_stable(context, &rollout, targets)?;
@@ -110,11 +123,14 @@ pub(crate) fn revert_targets<T: Tables>(
     {
         return Err(Rejection::TooManyUnavailable { subject: Subject::Rollout(id), bound }.into());
     }
-    context.event(Subject::Rollout(id), EventKind::RolloutTargetsReverted).data(DataKey::Targets, targets.len());
+    context
+        .event(Subject::Rollout(id), EventKind::RolloutTargetsReverted)
+        .data(DataKey::Targets, targets.len());
     save(context, rollout)
 }
 
-/// Ends a rollback: as rolled back where every touched target is restored or unreachable, as failed otherwise once the deadline has passed.
+/// Ends a rollback: as rolled back where every touched target is restored or unreachable, as failed
+/// otherwise once the deadline has passed.
 pub(crate) fn finish_rollback<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -124,7 +140,8 @@ pub(crate) fn finish_rollback<T: Tables>(
     // Targets that left the environment are not waited for.
     let touched = rollout.touched() & members(context.tables, &rollout.environment)?;
     let reverted_or_lost = &rollout.sets.reverted | &lost_of(context.tables, &touched)?;
-    let all_reverted = touched.is_subset(&reverted_or_lost) || !is_enforced(Check::EveryTargetReverted);
+    let all_reverted =
+        touched.is_subset(&reverted_or_lost) || !is_enforced(Check::EveryTargetReverted);
     if rollout.state != RolloutState::RollingBack || !all_reverted {
         return Err(illegal(&rollout, RefusedStep::FinishRollbackEarly));
     }

@@ -1,4 +1,5 @@
-//! Which targets become stragglers when a rollout ends, and their steps to the stable release. See [`crate::rollout::stragglers`].
+//! Which targets become stragglers when a rollout ends, and their steps to the stable release. See
+//! [`crate::rollout::stragglers`].
 
 use roaring::RoaringBitmap;
 
@@ -17,8 +18,8 @@ use crate::{
     tables::Tables,
 };
 
-/// Assigns stragglers the stable release. Rejects a step that makes more targets unavailable than allowed. `given_up` missed the deadline of
-/// their step and no longer count.
+/// Assigns stragglers the stable release. Rejects a step that makes more targets unavailable than
+/// allowed. `given_up` missed the deadline of their step and no longer count.
 pub(crate) fn catch_up<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -75,8 +76,9 @@ pub(crate) fn catch_up<T: Tables>(
     Ok(subject)
 }
 
-/// Lets `target`, which `rollout` has not moved to the stable release, follow it when the rollout ends: at once, or as a straggler where that
-/// stops what it serves. Without a stable release all stop, and stragglers would take no step. `observed` covers the target.
+/// Lets `target`, which `rollout` has not moved to the stable release, follow it when the rollout
+/// ends: at once, or as a straggler where that stops what it serves. Without a stable release all
+/// stop, and stragglers would take no step. `observed` covers the target.
 pub(super) fn follow_stable(
     deployment: &mut Deployment,
     rollout: &Rollout,
@@ -94,14 +96,17 @@ pub(super) fn follow_stable(
     }
 }
 
-/// Lets `target`, which was uncordoned, follow the stable release: at once, or as a straggler where that stops what it serves or a
-/// rollback is to leave that release. Returns whether it had kept a release.
+/// Lets `target`, which was uncordoned, follow the stable release: at once, or as a straggler where
+/// that stops what it serves or a rollback is to leave that release. Returns whether it had kept a
+/// release.
 pub(crate) fn follow_again<T: Tables>(
     context: &Context<'_, T>,
     deployment: &mut Deployment,
     target: u32,
 ) -> Result<bool, RuleError> {
-    let Some((release, _)) = deployment.retained.iter().find(|(_, targets)| targets.contains(target)).cloned() else {
+    let Some((release, _)) =
+        deployment.retained.iter().find(|(_, targets)| targets.contains(target)).cloned()
+    else {
         return Ok(false);
     };
     let mut in_place = false;

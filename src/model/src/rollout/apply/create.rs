@@ -1,5 +1,5 @@
-//! Creates rollouts: at a person's request, or after a push to a branch that is deployed automatically. They wait for their plans, which
-//! the leader makes.
+//! Creates rollouts: at a person's request, or after a push to a branch that is deployed
+//! automatically. They wait for their plans, which the leader makes.
 
 use crate::{
     apply::context::{Context, invalid},
@@ -11,8 +11,8 @@ use crate::{
     rejection::{Rejection, RuleError},
     release::{Artifact, Release},
     rollout::{
-        BlockReason, Deployment, EndReason, Gate, OpenRollout, Purpose, Quarantined, RollbackReason, Rollout, RolloutHead,
-        RolloutState, StartReason,
+        BlockReason, Deployment, EndReason, Gate, OpenRollout, Purpose, Quarantined,
+        RollbackReason, Rollout, RolloutHead, RolloutState, StartReason,
         apply::event_reason::EventReason,
         apply::hold,
         apply::steps::{end, named_event, save},
@@ -25,7 +25,8 @@ use crate::{
     units::Millis,
 };
 
-/// Number of quarantined releases from which on those without an artifact are dropped, since they cannot be deployed anyway.
+/// Number of quarantined releases from which on those without an artifact are dropped, since they
+/// cannot be deployed anyway.
 const QUARANTINED_PRUNE_FROM: usize = 50;
 
 pub(crate) struct Request<'a> {
@@ -39,9 +40,13 @@ pub(crate) struct Request<'a> {
     pub by: Principal,
 }
 
-/// Creates a rollout that waits for its plan, or for what blocks it. Returns the rollback that is under way where it leads to the same release.
-/// The cost does not grow with the environment, except for a rollback to the warm release.
-pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'_>) -> Result<Subject, RuleError> {
+/// Creates a rollout that waits for its plan, or for what blocks it. Returns the rollback that is
+/// under way where it leads to the same release. The cost does not grow with the environment,
+/// except for a rollback to the warm release.
+pub(crate) fn create<T: Tables>(
+    context: &mut Context<'_, T>,
+    request: Request<'_>,
+) -> Result<Subject, RuleError> {
     let environment = context.environment(request.environment)?;
     let release = context.release(request.release)?;
     let mut deployment = context.deployment(request.environment, &release.id.pipeline)?;
@@ -59,7 +64,8 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
     )?;
     clearance.authors = clearance.authors.and(&request.by);
     if request.purpose == Purpose::Rollback
-        && let Some(same) = running_rollback(context.tables, &deployment)?.filter(|rollback| rollback.release == *request.release)
+        && let Some(same) = running_rollback(context.tables, &deployment)?
+            .filter(|rollback| rollback.release == *request.release)
     {
         return Ok(Subject::Rollout(same.id));
     }
@@ -67,9 +73,18 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
         return Err(Rejection::NoTargets(Subject::Environment(environment.name)).into());
     }
     let total = u32::try_from(environment.target_count).unwrap_or(u32::MAX);
-    // Computed again when it starts: the plan has no cordoned targets, so that its total may be lower.
-    let settings = settings(context.tables, &release, &environment, Some(&deployment), request.purpose, total)?;
-    // Nothing is rejected from here on: where an automatic rollout cannot start, the rest of its command is applied all the same.
+    // Computed again when it starts: the plan has no cordoned targets, so that its total may be
+    // lower.
+    let settings = settings(
+        context.tables,
+        &release,
+        &environment,
+        Some(&deployment),
+        request.purpose,
+        total,
+    )?;
+    // Nothing is rejected from here on: where an automatic rollout cannot start, the rest of its
+    // command is applied all the same.
     let id = RolloutId(context.cluster.next_rollout);
     context.cluster.next_rollout += 1;
     let mut rollout = Rollout::new(RolloutHead {
@@ -105,7 +120,8 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
         unsettled_chunks: Some(Default::default()),
         before_releases: Vec::new(),
     });
-    rollout.blocked = blocked(&environment, Some(&deployment), &rollout, context.at).or(Some(BlockReason::Planning));
+    rollout.blocked = blocked(&environment, Some(&deployment), &rollout, context.at)
+        .or(Some(BlockReason::Planning));
     context.tables.put(&OpenRollout::of(&rollout))?;
     let subject = Subject::Rollout(id);
     context.created.push(subject.clone());
@@ -130,18 +146,26 @@ pub(crate) fn create<T: Tables>(context: &mut Context<'_, T>, request: Request<'
             traffic::roll_back(context, &mut deployment, &rollout)?;
         }
     }
-    if let Some(blocked) = rollout.blocked.as_ref().filter(|blocked| **blocked != BlockReason::Planning) {
+    if let Some(blocked) =
+        rollout.blocked.as_ref().filter(|blocked| **blocked != BlockReason::Planning)
+    {
         blocked.describe(context.event(subject, EventKind::RolloutBlocked));
     }
     if let Some(BlockReason::Approval { missing, .. }) = rollout.blocked {
-        named_event(context, &rollout, EventKind::RolloutApprovalRequested).data(DataKey::Count, missing);
+        named_event(context, &rollout, EventKind::RolloutApprovalRequested)
+            .data(DataKey::Count, missing);
     }
     context.put_deployment(&mut deployment)?;
     save(context, rollout)
 }
 
-/// Ends the rollouts that wait, so that no older one follows this one. A waiting rollback ends only for another rollback.
-fn take_place<T: Tables>(context: &mut Context<'_, T>, rollout: &Rollout, deployment: &mut Deployment) -> Result<(), RuleError> {
+/// Ends the rollouts that wait, so that no older one follows this one. A waiting rollback ends only
+/// for another rollback.
+fn take_place<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &Rollout,
+    deployment: &mut Deployment,
+) -> Result<(), RuleError> {
     let older = match rollout.purpose {
         Purpose::Deploy => [deployment.next, None],
         Purpose::Rollback => [deployment.next, deployment.rollback],
@@ -150,10 +174,16 @@ fn take_place<T: Tables>(context: &mut Context<'_, T>, rollout: &Rollout, deploy
         let mut waiting = context.rollout(id)?;
         if rollout.purpose == Purpose::Rollback {
             waiting.preempted_by = Some(rollout.id);
-            let reason = EndReason::Preempted { by: rollout.id, why: rollout.start_reason.why().cloned() };
+            let reason =
+                EndReason::Preempted { by: rollout.id, why: rollout.start_reason.why().cloned() };
             end(context, waiting, RolloutState::Preempted, Some(reason))?;
         } else {
-            end(context, waiting, RolloutState::Canceled, Some(EndReason::Superseded { by: rollout.id }))?;
+            end(
+                context,
+                waiting,
+                RolloutState::Canceled,
+                Some(EndReason::Superseded { by: rollout.id }),
+            )?;
         }
     }
     *deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
@@ -182,15 +212,23 @@ pub(crate) fn quarantine<T: Tables>(
         }
         deployment.quarantined = kept;
     }
-    let event = context.event(Subject::Environment(deployment.environment.clone()), EventKind::EnvironmentReleaseQuarantined);
+    let event = context.event(
+        Subject::Environment(deployment.environment.clone()),
+        EventKind::EnvironmentReleaseQuarantined,
+    );
     event.data(DataKey::Release, release).data(DataKey::Rollout, rollout);
     reason.describe(event);
-    deployment.quarantined.push(Quarantined { release: release.clone(), rollout, reason, at: context.at });
+    deployment.quarantined.push(Quarantined {
+        release: release.clone(),
+        rollout,
+        reason,
+        at: context.at,
+    });
     Ok(())
 }
 
-/// Starts a rollout to each environment that deploys one of `branches` automatically. Where one cannot start, an event says why, and the
-/// others start all the same.
+/// Starts a rollout to each environment that deploys one of `branches` automatically. Where one
+/// cannot start, an event says why, and the others start all the same.
 pub(crate) fn create_automatic_rollouts<T: Tables>(
     context: &mut Context<'_, T>,
     release: &Release,
@@ -198,21 +236,40 @@ pub(crate) fn create_automatic_rollouts<T: Tables>(
 ) -> Result<(), RuleError> {
     for (environment, deploy) in &release.file.deploy {
         if deploy.is_automatic_for(branch) {
-            create_automatic(context, environment, release, StartReason::Branch(branch.to_owned()), &release.by)?;
+            create_automatic(
+                context,
+                environment,
+                release,
+                StartReason::Branch(branch.to_owned()),
+                &release.by,
+            )?;
         }
     }
     Ok(())
 }
 
-/// Starts a rollout to each environment that follows the one to which the rollout `id` has just deployed, if it has.
-pub(super) fn create_following_rollouts<T: Tables>(context: &mut Context<'_, T>, id: RolloutId) -> Result<Subject, RuleError> {
+/// Starts a rollout to each environment that follows the one to which the rollout `id` has just
+/// deployed, if it has.
+pub(super) fn create_following_rollouts<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: RolloutId,
+) -> Result<Subject, RuleError> {
     let ended = context.rollout_head(id)?;
     if ended.state == RolloutState::Deployed && ended.purpose == Purpose::Deploy {
         let release = context.release(&ended.release)?;
-        for (environment, _) in
-            release.file.deploy.iter().filter(|(_, deploy)| deploy.follows.as_ref() == Some(&ended.environment))
+        for (environment, _) in release
+            .file
+            .deploy
+            .iter()
+            .filter(|(_, deploy)| deploy.follows.as_ref() == Some(&ended.environment))
         {
-            create_automatic(context, environment, &release, StartReason::Follows(ended.environment.clone()), &ended.by)?;
+            create_automatic(
+                context,
+                environment,
+                &release,
+                StartReason::Follows(ended.environment.clone()),
+                &ended.by,
+            )?;
         }
     }
     Ok(Subject::Rollout(id))
@@ -228,17 +285,31 @@ fn create_automatic<T: Tables>(
     let deployment = context.deployment(environment, &release.id.pipeline)?;
     let started = match newest_there(context, &deployment, release)? {
         Some(same) if same == release.id => return Ok(()),
-        Some(newer) => {
-            Err(Rejection::NewerRelease { environment: Subject::Environment(environment.clone()), release: newer }.into())
+        Some(newer) => Err(Rejection::NewerRelease {
+            environment: Subject::Environment(environment.clone()),
+            release: newer,
         }
+        .into()),
         None => hold::check(&deployment).map_err(RuleError::from).and_then(|()| {
             let (release, purpose, by) = (&release.id, Purpose::Deploy, by.clone());
-            create(context, Request { environment, release, purpose, reason, if_plan: None, is_forced: false, by })
+            create(
+                context,
+                Request {
+                    environment,
+                    release,
+                    purpose,
+                    reason,
+                    if_plan: None,
+                    is_forced: false,
+                    by,
+                },
+            )
         }),
     };
     match started {
         Err(RuleError::Rejected(rejection)) => {
-            let event = context.event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
+            let event = context
+                .event(Subject::Release(release.id.clone()), EventKind::ReleaseDeploySkipped);
             event.data(DataKey::Environment, environment).rejection(rejection);
             Ok(())
         }
@@ -246,8 +317,8 @@ fn create_automatic<T: Tables>(
     }
 }
 
-/// The newest release that the environment runs or moves to. None if `release` is of a later build than all of them. An older build that
-/// ends later must not replace a newer one.
+/// The newest release that the environment runs or moves to. None if `release` is of a later build
+/// than all of them. An older build that ends later must not replace a newer one.
 fn newest_there<T: Tables>(
     context: &Context<'_, T>,
     deployment: &Deployment,

@@ -1,14 +1,19 @@
-//! Writes the reason why a rollout waits, goes back or ended into its event. Knows nothing of when that happens.
+//! Writes the reason why a rollout waits, goes back or ended into its event. Knows nothing of when
+//! that happens.
 
 use swell_analysis::{Assessment, Finding, Symptom};
 
 use crate::{
     apply::context::Draft,
     event::DataKey,
-    rollout::{BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, RollbackReason, Verdict},
+    rollout::{
+        BlockReason, EndReason, Evidence, FailureCause, PauseReason, QueryResult, RollbackReason,
+        Verdict,
+    },
 };
 
-/// A reason that is written into an event: as a stable code with numbers in its data, and what a person said as its `why`.
+/// A reason that is written into an event: as a stable code with numbers in its data, and what a
+/// person said as its `why`.
 pub(crate) trait EventReason {
     fn describe(&self, event: &mut Draft);
 }
@@ -17,7 +22,10 @@ impl EventReason for Evidence {
     fn describe(&self, event: &mut Draft) {
         match self {
             Evidence::Converged { healthy, failed, down_before, left_out } => {
-                event.data(DataKey::Reason, "converged").data(DataKey::Healthy, healthy).data(DataKey::Failed, failed);
+                event
+                    .data(DataKey::Reason, "converged")
+                    .data(DataKey::Healthy, healthy)
+                    .data(DataKey::Failed, failed);
                 event.data(DataKey::DownBefore, down_before).data(DataKey::LeftOut, left_out);
             }
             Evidence::Baked { healthy, changed, duration } => {
@@ -40,13 +48,19 @@ impl EventReason for Evidence {
             }
             Evidence::UnavailabilityExhausted { unchanged, unavailable } => {
                 event.data(DataKey::Reason, "unavailability-exhausted");
-                event.data(DataKey::Unchanged, unchanged.count).data(DataKey::Unavailable, unavailable.count);
+                event
+                    .data(DataKey::Unchanged, unchanged.count)
+                    .data(DataKey::Unavailable, unavailable.count);
             }
             Evidence::Traffic(traffic) => {
                 let Assessment { finding, new, .. } = traffic.assessment;
                 let reason = match finding {
-                    Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => "more-errors",
-                    Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => "slower",
+                    Finding::Worse(Symptom::Errors) | Finding::Suspect(Symptom::Errors) => {
+                        "more-errors"
+                    }
+                    Finding::Worse(Symptom::Latency) | Finding::Suspect(Symptom::Latency) => {
+                        "slower"
+                    }
                     Finding::TooFewRequests => "not-judged",
                     Finding::Leaning | Finding::Fine => "no-worse",
                 };
@@ -63,10 +77,15 @@ impl EventReason for Evidence {
                     .data(DataKey::Gateway, &fuse.gateway);
             }
             Evidence::GatewaysSilent { names, .. } => {
-                event.data(DataKey::Reason, "gateways-silent").data(DataKey::Gateway, names.join(", "));
+                event
+                    .data(DataKey::Reason, "gateways-silent")
+                    .data(DataKey::Gateway, names.join(", "));
             }
             Evidence::Http { requests, failed, .. } => {
-                event.data(DataKey::Reason, "http-checked").data(DataKey::Requests, requests).data(DataKey::Failed, failed);
+                event
+                    .data(DataKey::Reason, "http-checked")
+                    .data(DataKey::Requests, requests)
+                    .data(DataKey::Failed, failed);
             }
             Evidence::Query { result: QueryResult::Unanswered(_), .. } => {
                 event.data(DataKey::Reason, "query-unanswered");
@@ -81,7 +100,10 @@ impl EventReason for Evidence {
                 }
             }
             Evidence::Promoted { by, why } => {
-                event.data(DataKey::Reason, "promoted").data(DataKey::By, by).why_given(why.as_ref());
+                event
+                    .data(DataKey::Reason, "promoted")
+                    .data(DataKey::By, by)
+                    .why_given(why.as_ref());
             }
         }
     }
@@ -98,13 +120,19 @@ fn describe_cause(cause: Option<&FailureCause>, event: &mut Draft) {
 impl EventReason for BlockReason {
     fn describe(&self, event: &mut Draft) {
         match self {
-            BlockReason::Rollout(id) => event.data(DataKey::Reason, "rollout").data(DataKey::Rollout, id),
-            BlockReason::Window { name, .. } => event.data(DataKey::Reason, "freeze-window").data(DataKey::Window, name),
+            BlockReason::Rollout(id) => {
+                event.data(DataKey::Reason, "rollout").data(DataKey::Rollout, id)
+            }
+            BlockReason::Window { name, .. } => {
+                event.data(DataKey::Reason, "freeze-window").data(DataKey::Window, name)
+            }
             BlockReason::Promotion(_) => event.data(DataKey::Reason, "promotion"),
             BlockReason::Approval { .. } => event.data(DataKey::Reason, "approval"),
             BlockReason::Restart => event.data(DataKey::Reason, "restart"),
             BlockReason::Planning => event.data(DataKey::Reason, "planning"),
-            BlockReason::Frozen(freeze) => event.data(DataKey::Reason, "frozen").data(DataKey::By, &freeze.by).why(&freeze.why),
+            BlockReason::Frozen(freeze) => {
+                event.data(DataKey::Reason, "frozen").data(DataKey::By, &freeze.by).why(&freeze.why)
+            }
         };
     }
 }
@@ -139,10 +167,16 @@ impl EventReason for RollbackReason {
                 event.data(DataKey::Wave, wave + 1).data(DataKey::Gate, gate.name());
             }
             RollbackReason::Aborted { by, why } => {
-                event.data(DataKey::Reason, "aborted").data(DataKey::By, by).why_given(why.as_ref());
+                event
+                    .data(DataKey::Reason, "aborted")
+                    .data(DataKey::By, by)
+                    .why_given(why.as_ref());
             }
             RollbackReason::Requested { by, why } => {
-                event.data(DataKey::Reason, "requested").data(DataKey::By, by).why_given(why.as_ref());
+                event
+                    .data(DataKey::Reason, "requested")
+                    .data(DataKey::By, by)
+                    .why_given(why.as_ref());
             }
         }
     }
@@ -152,7 +186,10 @@ impl EventReason for EndReason {
     fn describe(&self, event: &mut Draft) {
         match self {
             EndReason::Aborted { by, why } => {
-                event.data(DataKey::Reason, "aborted").data(DataKey::By, by).why_given(why.as_ref());
+                event
+                    .data(DataKey::Reason, "aborted")
+                    .data(DataKey::By, by)
+                    .why_given(why.as_ref());
             }
             EndReason::Superseded { by } => {
                 event.data(DataKey::Reason, "superseded").data(DataKey::Rollout, by);
@@ -161,7 +198,10 @@ impl EventReason for EndReason {
                 event.data(DataKey::Reason, "rejected").rejection((**rejection).clone());
             }
             EndReason::Preempted { by, why } => {
-                event.data(DataKey::Reason, "preempted").data(DataKey::Rollout, by).why_given(why.as_ref());
+                event
+                    .data(DataKey::Reason, "preempted")
+                    .data(DataKey::Rollout, by)
+                    .why_given(why.as_ref());
             }
             EndReason::NothingChanged => {
                 event.data(DataKey::Reason, "nothing-changed");

@@ -11,12 +11,15 @@ use crate::{
     protection::{ProtectionRejection, rules::approvals_missing},
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
-        EndReason, Evidence, FailureCause, Gate, PauseReason, Purpose, RollbackReason, Rollout, RolloutState, Split, Verdict,
-        VerdictRecord, WaveTally,
+        EndReason, Evidence, FailureCause, Gate, PauseReason, Purpose, RollbackReason, Rollout,
+        RolloutState, Split, Verdict, VerdictRecord, WaveTally,
         apply::event_reason::EventReason,
         apply::{
             backward,
-            steps::{end, illegal, move_to, named_event, open, open_batch, open_head, pause, save, save_head},
+            steps::{
+                end, illegal, move_to, named_event, open, open_batch, open_head, pause, save,
+                save_head,
+            },
             traffic,
         },
         availability,
@@ -79,7 +82,10 @@ pub(crate) fn assign_targets<T: Tables>(
         rollout.elapsed = Millis(0);
     }
     let event = context.event(Subject::Rollout(id), EventKind::RolloutTargetsAssigned);
-    event.data(DataKey::Wave, rollout.wave + 1).data(DataKey::Targets, targets.len()).data(DataKey::LeftOut, left_out.len());
+    event
+        .data(DataKey::Wave, rollout.wave + 1)
+        .data(DataKey::Targets, targets.len())
+        .data(DataKey::LeftOut, left_out.len());
     if rollout.state == RolloutState::Deploying && !rollout.settings.canary && !first_batch {
         move_to(context, &mut rollout, RolloutState::RollingOut, None)?;
     }
@@ -94,7 +100,9 @@ pub(crate) fn record_elapsed<T: Tables>(
     elapsed: Millis,
 ) -> Result<Subject, RuleError> {
     let mut rollout = open_head(context, id, RefusedStep::Watch)?;
-    if (rollout.wave, rollout.step, rollout.targets_assigned()) != (wave, step, targets) || elapsed < rollout.elapsed {
+    if (rollout.wave, rollout.step, rollout.targets_assigned()) != (wave, step, targets)
+        || elapsed < rollout.elapsed
+    {
         return Err(illegal(&rollout, RefusedStep::WatchAnother));
     }
     rollout.elapsed = elapsed;
@@ -123,30 +131,50 @@ fn judge<T: Tables>(
     let id = rollout.id;
     let leads = gate == rollout.gate;
     // A fuse can blow between two bakes.
-    let is_open = leads || rollout.pending.contains(&gate) || (gate, verdict) == (Gate::Analysis, Verdict::Fail);
+    let is_open = leads
+        || rollout.pending.contains(&gate)
+        || (gate, verdict) == (Gate::Analysis, Verdict::Fail);
     if !rollout.state.is_forward() || (rollout.wave, rollout.step) != (wave, step) || !is_open {
         return Err(illegal(&rollout, RefusedStep::JudgeAnotherGate));
     }
     if rollout.paused.is_some() && verdict != Verdict::Fail {
         return Err(illegal(&rollout, RefusedStep::PassPaused));
     }
-    if leads && matches!(verdict, Verdict::Pass | Verdict::Overridden) && is_enforced(Check::Verdict) {
+    if leads
+        && matches!(verdict, Verdict::Pass | Verdict::Overridden)
+        && is_enforced(Check::Verdict)
+    {
         if verdict == Verdict::Pass && !rollout.pending.is_empty() {
             return Err(illegal(&rollout, RefusedStep::PassUnchecked));
         }
         let members = members(context.tables, &rollout.environment)?;
         check_passable(&rollout, &members, &lost_of(context.tables, &members)?, verdict)?;
     }
-    if let Some((_, run)) = rollout.tasks.iter().find(|(of, _)| *of == gate && verdict == Verdict::Pass)
-        && context.tables.get::<TaskRun>(&key(run.0))?.is_none_or(|run| run.state != TaskState::Succeeded)
+    if let Some((_, run)) =
+        rollout.tasks.iter().find(|(of, _)| *of == gate && verdict == Verdict::Pass)
+        && context
+            .tables
+            .get::<TaskRun>(&key(run.0))?
+            .is_none_or(|run| run.state != TaskState::Succeeded)
     {
         return Err(illegal(&rollout, RefusedStep::PassUnchecked));
     }
     let event = context.event(Subject::Rollout(id), EventKind::RolloutGateJudged);
-    event.data(DataKey::Wave, wave + 1).data(DataKey::Gate, gate.name()).data(DataKey::Verdict, verdict.name());
+    event
+        .data(DataKey::Wave, wave + 1)
+        .data(DataKey::Gate, gate.name())
+        .data(DataKey::Verdict, verdict.name());
     evidence.describe(event);
     let (by, at) = (context.principal.clone(), context.at);
-    rollout.verdicts.push(VerdictRecord { wave, step, gate, verdict, evidence: evidence.clone(), by, at });
+    rollout.verdicts.push(VerdictRecord {
+        wave,
+        step,
+        gate,
+        verdict,
+        evidence: evidence.clone(),
+        by,
+        at,
+    });
     match verdict {
         Verdict::Pass | Verdict::Overridden if leads => pass(context, rollout),
         Verdict::Pass | Verdict::Overridden => {
@@ -162,33 +190,51 @@ fn judge<T: Tables>(
             traffic::shift(context, &rollout)?;
             save(context, rollout)
         }
-        // There is no earlier release to go back to: its targets stay assigned the release until a person decides.
-        Verdict::Fail if rollout.purpose == Purpose::Rollback => {
-            end(context, rollout, RolloutState::Failed, Some(EndReason::Verdict { wave, gate, evidence }))
-        }
-        Verdict::Fail | Verdict::Suspect if rollout.settings.irreversible && gate != Gate::Before => {
+        // There is no earlier release to go back to: its targets stay assigned the release until a
+        // person decides.
+        Verdict::Fail if rollout.purpose == Purpose::Rollback => end(
+            context,
+            rollout,
+            RolloutState::Failed,
+            Some(EndReason::Verdict { wave, gate, evidence }),
+        ),
+        Verdict::Fail | Verdict::Suspect
+            if rollout.settings.irreversible && gate != Gate::Before =>
+        {
             // This reason takes the place of an earlier one, so that the checks stop.
             rollout.paused = None;
             pause(context, &mut rollout, PauseReason::Irreversible(evidence));
             save(context, rollout)
         }
-        Verdict::Fail | Verdict::Suspect => backward::begin(context, rollout, RollbackReason::Verdict { wave, gate, evidence }),
+        Verdict::Fail | Verdict::Suspect => {
+            backward::begin(context, rollout, RollbackReason::Verdict { wave, gate, evidence })
+        }
     }
 }
 
-/// Refuses a passing verdict whose condition does not hold when it is applied, since targets may have failed after it was reached.
-/// Deliberately computed again, and more strictly than in `decide`: to pass convergence, every target that is not healthy counts as failed,
-/// whatever the deadline.
-fn check_passable(rollout: &Rollout, members: &RoaringBitmap, lost: &RoaringBitmap, verdict: Verdict) -> Result<(), RuleError> {
+/// Refuses a passing verdict whose condition does not hold when it is applied, since targets may
+/// have failed after it was reached. Deliberately computed again, and more strictly than in
+/// `decide`: to pass convergence, every target that is not healthy counts as failed, whatever the
+/// deadline.
+fn check_passable(
+    rollout: &Rollout,
+    members: &RoaringBitmap,
+    lost: &RoaringBitmap,
+    verdict: Verdict,
+) -> Result<(), RuleError> {
     let mut tally = WaveTally::new(rollout, members);
-    // Targets that the wave leaves unchanged would all change at once when the rollout ends. Not even a person may pass it then.
+    // Targets that the wave leaves unchanged would all change at once when the rollout ends. Not
+    // even a person may pass it then.
     if has_targets_to_change(rollout, &tally) {
         return Err(illegal(rollout, RefusedStep::PassUnchanged));
     }
     if verdict == Verdict::Overridden {
         return Ok(());
     }
-    if rollout.purpose == Purpose::Deploy && !tally.judged.is_empty() && tally.judged.is_disjoint(&tally.healthy) {
+    if rollout.purpose == Purpose::Deploy
+        && !tally.judged.is_empty()
+        && tally.judged.is_disjoint(&tally.healthy)
+    {
         return Err(illegal(rollout, RefusedStep::PassUnhealthy));
     }
     if rollout.gate == Gate::Convergence {
@@ -209,10 +255,11 @@ fn has_targets_to_change(rollout: &Rollout, tally: &WaveTally) -> bool {
     rollout.gate == Gate::Convergence && !tally.unchanged().is_subset(&rollout.sets.left_out)
 }
 
-/// Passes the present step at a person's request, with its checks. Without `force` that only saves waiting: the targets must be healthy.
+/// Passes the present step at a person's request, with its checks. Without `force` that only saves
+/// waiting: the targets must be healthy.
 ///
-/// Where failures paused an irreversible release in the middle of a wave, `force` accepts them and resumes the wave instead. Before an
-/// unhealthy region, `force` enters the region.
+/// Where failures paused an irreversible release in the middle of a wave, `force` accepts them and
+/// resumes the wave instead. Before an unhealthy region, `force` enters the region.
 pub(crate) fn promote<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -221,7 +268,10 @@ pub(crate) fn promote<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let mut rollout = open(context, id, RefusedStep::Promote)?;
     if rollout.state == RolloutState::Blocked
-        && approvals_missing(&context.environment(&rollout.environment)?.policy.protection, &rollout) > 0
+        && approvals_missing(
+            &context.environment(&rollout.environment)?.policy.protection,
+            &rollout,
+        ) > 0
     {
         return Err(ProtectionRejection::NotApproved(id).into());
     }
@@ -233,15 +283,21 @@ pub(crate) fn promote<T: Tables>(
     }
     let members = members(context.tables, &rollout.environment)?;
     if rollout.settings.checks_regions
-        && let Some((region, _)) = unhealthy_region(context.tables, &rollout, &members, &connected(context.tables)?)?
+        && let Some((region, _)) =
+            unhealthy_region(context.tables, &rollout, &members, &connected(context.tables)?)?
     {
         if !force || why.is_none() {
-            return Err(
-                Rejection::NeedsForce { rollout: id, healthy: rollout.counts.healthy, changed: rollout.counts.changed }.into()
-            );
+            return Err(Rejection::NeedsForce {
+                rollout: id,
+                healthy: rollout.counts.healthy,
+                changed: rollout.counts.changed,
+            }
+            .into());
         }
         rollout.clearance.forced_wave = Some(rollout.wave);
-        named_event(context, &rollout, EventKind::RolloutResumed).data(DataKey::Region, region).why_given(why.as_ref());
+        named_event(context, &rollout, EventKind::RolloutResumed)
+            .data(DataKey::Region, region)
+            .why_given(why.as_ref());
         return save(context, rollout);
     }
     if force && why.is_some() {
@@ -261,12 +317,14 @@ pub(crate) fn promote<T: Tables>(
             return save(context, rollout);
         }
     } else if rollout.gate == Gate::After
-        || check_passable(&rollout, &members, &lost_of(context.tables, &members)?, Verdict::Pass).is_err()
+        || check_passable(&rollout, &members, &lost_of(context.tables, &members)?, Verdict::Pass)
+            .is_err()
     {
         // No advice to force what not even force passes.
         check_passable(&rollout, &members, &RoaringBitmap::new(), Verdict::Overridden)?;
         let tally = WaveTally::new(&rollout, &members);
-        let (healthy, changed) = (tally.changed.intersection_len(&tally.healthy), tally.changed.len());
+        let (healthy, changed) =
+            (tally.changed.intersection_len(&tally.healthy), tally.changed.len());
         return Err(Rejection::NeedsForce { rollout: id, healthy, changed }.into());
     }
     rollout.paused = None;
@@ -275,14 +333,22 @@ pub(crate) fn promote<T: Tables>(
     judge(context, rollout, at, Verdict::Overridden, Evidence::Promoted { by, why })
 }
 
-/// Ends a pause. After a suspect or inconclusive verdict, or a failed task, the step is repeated, with its traffic.
-pub(crate) fn resume<T: Tables>(context: &mut Context<'_, T>, id: RolloutId) -> Result<Subject, RuleError> {
+/// Ends a pause. After a suspect or inconclusive verdict, or a failed task, the step is repeated,
+/// with its traffic.
+pub(crate) fn resume<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: RolloutId,
+) -> Result<Subject, RuleError> {
     let mut head = open_head(context, id, RefusedStep::Resume)?;
-    let Some(pause) = head.paused.take() else { return Err(illegal(&head, RefusedStep::ResumeUnpaused)) };
+    let Some(pause) = head.paused.take() else {
+        return Err(illegal(&head, RefusedStep::ResumeUnpaused));
+    };
     named_event(context, &head, EventKind::RolloutResumed);
     if !matches!(
         pause.reason,
-        PauseReason::Suspect(_) | PauseReason::Inconclusive(_) | PauseReason::Irreversible(Evidence::Task { .. })
+        PauseReason::Suspect(_)
+            | PauseReason::Inconclusive(_)
+            | PauseReason::Irreversible(Evidence::Task { .. })
     ) {
         return save_head(context, head);
     }
@@ -292,11 +358,17 @@ pub(crate) fn resume<T: Tables>(context: &mut Context<'_, T>, id: RolloutId) -> 
 }
 
 /// Goes on after a passed step: to the next step, the next wave or the end.
-fn pass<T: Tables>(context: &mut Context<'_, T>, mut rollout: Rollout) -> Result<Subject, RuleError> {
+fn pass<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut rollout: Rollout,
+) -> Result<Subject, RuleError> {
     let steps = rollout.plan.waves.get(rollout.wave as usize).map_or(0, |wave| wave.steps.len());
     if rollout.step as usize + 1 < steps {
         rollout.step += 1;
-        if rollout.settings.canary && rollout.state == RolloutState::Deploying && rollout.gate != Gate::Before {
+        if rollout.settings.canary
+            && rollout.state == RolloutState::Deploying
+            && rollout.gate != Gate::Before
+        {
             move_to(context, &mut rollout, RolloutState::CanaryCheck, None)?;
         }
         return begin_step(context, rollout);
@@ -318,9 +390,13 @@ fn pass<T: Tables>(context: &mut Context<'_, T>, mut rollout: Rollout) -> Result
 }
 
 /// Opens the gates of the present step, and gives the release the traffic of that step.
-fn begin_step<T: Tables>(context: &mut Context<'_, T>, mut rollout: Rollout) -> Result<Subject, RuleError> {
+fn begin_step<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut rollout: Rollout,
+) -> Result<Subject, RuleError> {
     let step = rollout.present_step().cloned();
-    (rollout.gate, rollout.pending) = step.map_or((Gate::Convergence, Vec::new()), |step| (step.gate, step.checks));
+    (rollout.gate, rollout.pending) =
+        step.map_or((Gate::Convergence, Vec::new()), |step| (step.gate, step.checks));
     rollout.elapsed = Millis(0);
     task::lifecycle::begin_step(context, &mut rollout)?;
     if rollout.settings.unsplit.is_none() {
@@ -329,12 +405,18 @@ fn begin_step<T: Tables>(context: &mut Context<'_, T>, mut rollout: Rollout) -> 
     save(context, rollout)
 }
 
-/// Begins the round after `after`, whose marks have reached their bound. Gives a rollout its traffic back where a rollback took it and then
-/// did not start.
-pub(super) fn next_round<T: Tables>(context: &mut Context<'_, T>, id: RolloutId, after: u32) -> Result<Subject, RuleError> {
+/// Begins the round after `after`, whose marks have reached their bound. Gives a rollout its
+/// traffic back where a rollback took it and then did not start.
+pub(super) fn next_round<T: Tables>(
+    context: &mut Context<'_, T>,
+    id: RolloutId,
+    after: u32,
+) -> Result<Subject, RuleError> {
     let rollout = open_head(context, id, RefusedStep::Judge)?;
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
-    let is_present = |split: &&mut Split| split.rollout == id && split.rounds == after && rollout.state.is_forward();
+    let is_present = |split: &&mut Split| {
+        split.rollout == id && split.rounds == after && rollout.state.is_forward()
+    };
     let Some(split) = deployment.split.as_mut().filter(is_present) else {
         return Err(illegal(&rollout, RefusedStep::JudgeAnotherGate));
     };

@@ -1,4 +1,5 @@
-//! The hold on automatic deploys, which a person's rollback sets, so that a build that was already running does not bring the fault back.
+//! The hold on automatic deploys, which a person's rollback sets, so that a build that was already
+//! running does not bring the fault back.
 
 use crate::{
     apply::context::Context,
@@ -25,15 +26,28 @@ pub(crate) fn request<T: Tables>(
     if let Some((next, Err(refusal))) = deployment.next.map(|next| (next, check(&deployment))) {
         let next = context.rollout(next)?;
         if !matches!(next.start_reason, StartReason::Requested(_)) {
-            end(context, next, RolloutState::Canceled, Some(EndReason::Rejected(Box::new(refusal))))?;
+            end(
+                context,
+                next,
+                RolloutState::Canceled,
+                Some(EndReason::Rejected(Box::new(refusal))),
+            )?;
         }
     }
     Ok(subject)
 }
 
-pub(super) fn set<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment, why: Option<&String>) {
-    deployment.hold = Some(Statement { by: context.principal.clone(), why: given(why), at: context.at });
-    let event = context.event(Subject::Environment(deployment.environment.clone()), EventKind::EnvironmentDeploysSuspended);
+pub(super) fn set<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    why: Option<&String>,
+) {
+    deployment.hold =
+        Some(Statement { by: context.principal.clone(), why: given(why), at: context.at });
+    let event = context.event(
+        Subject::Environment(deployment.environment.clone()),
+        EventKind::EnvironmentDeploysSuspended,
+    );
     event.data(DataKey::Pipeline, &deployment.pipeline).why_given(why);
 }
 
@@ -41,7 +55,10 @@ pub(super) fn set<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Depl
 pub(crate) fn lift<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) -> bool {
     let was_set = deployment.hold.take().is_some();
     if was_set {
-        let event = context.event(Subject::Environment(deployment.environment.clone()), EventKind::EnvironmentDeploysResumed);
+        let event = context.event(
+            Subject::Environment(deployment.environment.clone()),
+            EventKind::EnvironmentDeploysResumed,
+        );
         event.data(DataKey::Pipeline, &deployment.pipeline);
     }
     was_set

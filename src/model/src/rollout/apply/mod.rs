@@ -1,4 +1,5 @@
-//! Applies commands on rollouts. `forward` and `backward` refuse every step that would break an invariant, whoever proposes it.
+//! Applies commands on rollouts. `forward` and `backward` refuse every step that would break an
+//! invariant, whoever proposes it.
 
 mod backward;
 mod catch_up;
@@ -30,31 +31,57 @@ use crate::{
     tables::Tables,
 };
 
-pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RolloutAction) -> Result<Subject, RuleError> {
+pub(crate) fn apply<T: Tables>(
+    context: &mut Context<'_, T>,
+    action: &RolloutAction,
+) -> Result<Subject, RuleError> {
     match action {
         RolloutAction::Create { environment, release, purpose, why, if_plan, force } => {
             let (purpose, if_plan, by) = (*purpose, *if_plan, context.principal.clone());
             let reason = StartReason::Requested(given(why.as_ref()));
-            create::create(context, create::Request { environment, release, purpose, reason, if_plan, is_forced: *force, by })
+            create::create(
+                context,
+                create::Request {
+                    environment,
+                    release,
+                    purpose,
+                    reason,
+                    if_plan,
+                    is_forced: *force,
+                    by,
+                },
+            )
         }
         RolloutAction::Reconfigure { environment, release, file, why } => {
             reconfigure::reconfigure(context, environment, release, file, given(why.as_ref()))
         }
-        RolloutAction::Start { rollout, plan, basis, secret } => start::start(context, *rollout, plan, basis, *secret),
+        RolloutAction::Start { rollout, plan, basis, secret } => {
+            start::start(context, *rollout, plan, basis, *secret)
+        }
         RolloutAction::Reject { rollout, rejection } => start::reject(context, *rollout, rejection),
         RolloutAction::AssignTargets { rollout, targets, left_out } => {
             forward::assign_targets(context, *rollout, targets, left_out)
         }
-        RolloutAction::RecordElapsed { rollout, wave, step, targets_assigned: targets, elapsed } => {
-            forward::record_elapsed(context, *rollout, (*wave, *step, *targets), *elapsed)
-        }
+        RolloutAction::RecordElapsed {
+            rollout,
+            wave,
+            step,
+            targets_assigned: targets,
+            elapsed,
+        } => forward::record_elapsed(context, *rollout, (*wave, *step, *targets), *elapsed),
         RolloutAction::RecordVerdict { rollout, wave, step, gate, verdict, evidence } => {
             forward::record_verdict(context, *rollout, (*wave, *step, *gate), *verdict, evidence)?;
             create::create_following_rollouts(context, *rollout)
         }
-        RolloutAction::BeginRound { rollout, after } => forward::next_round(context, *rollout, *after),
-        RolloutAction::RevertTargets { rollout, targets } => backward::revert_targets(context, *rollout, targets),
-        RolloutAction::FinishRollback { rollout, unreachable } => backward::finish_rollback(context, *rollout, unreachable),
+        RolloutAction::BeginRound { rollout, after } => {
+            forward::next_round(context, *rollout, *after)
+        }
+        RolloutAction::RevertTargets { rollout, targets } => {
+            backward::revert_targets(context, *rollout, targets)
+        }
+        RolloutAction::FinishRollback { rollout, unreachable } => {
+            backward::finish_rollback(context, *rollout, unreachable)
+        }
         RolloutAction::Pause { rollout, why } => {
             let mut rollout = open_head(context, *rollout, RefusedStep::Pause)?;
             if rollout.state == RolloutState::RollingBack {
@@ -64,7 +91,9 @@ pub(crate) fn apply<T: Tables>(context: &mut Context<'_, T>, action: &RolloutAct
             save_head(context, rollout)
         }
         RolloutAction::Resume { rollout } => forward::resume(context, *rollout),
-        RolloutAction::Abort { rollout, why } => backward::abort(context, *rollout, given(why.as_ref())),
+        RolloutAction::Abort { rollout, why } => {
+            backward::abort(context, *rollout, given(why.as_ref()))
+        }
         RolloutAction::Promote { rollout, force, why } => {
             forward::promote(context, *rollout, *force, given(why.as_ref()))?;
             create::create_following_rollouts(context, *rollout)

@@ -1,5 +1,5 @@
-//! Counts the reports of targets in the open rollouts: a batch of reports costs one write for each rollout, and one for each chunk of
-//! targets in which something changed.
+//! Counts the reports of targets in the open rollouts: a batch of reports costs one write for each
+//! rollout, and one for each chunk of targets in which something changed.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -13,7 +13,8 @@ use crate::{
     ids::{PipelineName, RolloutId},
     rejection::RuleError,
     rollout::{
-        FAILURES_KEPT_MAX, FailedTarget, OpenRollout, Purpose, RolloutEvidence, RolloutHead, RolloutState, RolloutTargets,
+        FAILURES_KEPT_MAX, FailedTarget, OpenRollout, Purpose, RolloutEvidence, RolloutHead,
+        RolloutState, RolloutTargets,
         record::{put_head_and_chunks, targets_key},
     },
     tables::{ReadTables, SCAN_RECORDS_MAX, Scan, Tables, TablesError, key},
@@ -46,16 +47,28 @@ struct Chunk {
 
 impl Progress {
     /// Counts a report in the rollouts at work of its pipeline.
-    pub fn observe<T: Tables>(&mut self, context: &mut Context<'_, T>, observation: &Observation) -> Result<(), RuleError> {
+    pub fn observe<T: Tables>(
+        &mut self,
+        context: &mut Context<'_, T>,
+        observation: &Observation,
+    ) -> Result<(), RuleError> {
         let pipeline = &observation.report.pipeline;
         if !self.pipelines.contains_key(pipeline) {
             let mut at_work = Vec::new();
-            for open in context.tables.scan::<OpenRollout>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)? {
+            for open in context
+                .tables
+                .scan::<OpenRollout>(&Scan::prefix(key(pipeline.as_str())), SCAN_RECORDS_MAX)?
+            {
                 let head = context.rollout_head(open.rollout)?;
                 if head.state != RolloutState::Blocked {
                     at_work.push(head.id);
-                    let at_work =
-                        AtWork { head, chunks: BTreeMap::new(), evidence: None, has_new_failure: false, is_counted: false };
+                    let at_work = AtWork {
+                        head,
+                        chunks: BTreeMap::new(),
+                        evidence: None,
+                        has_new_failure: false,
+                        is_counted: false,
+                    };
                     self.rollouts.insert(open.rollout, at_work);
                 }
             }
@@ -71,7 +84,9 @@ impl Progress {
 
     /// Writes the rollouts that changed.
     pub fn save<T: Tables>(self, context: &mut Context<'_, T>) -> Result<(), RuleError> {
-        for AtWork { mut head, chunks, evidence, has_new_failure, is_counted } in self.rollouts.into_values() {
+        for AtWork { mut head, chunks, evidence, has_new_failure, is_counted } in
+            self.rollouts.into_values()
+        {
             if !is_counted {
                 continue;
             }
@@ -84,7 +99,11 @@ impl Progress {
                 event.data(DataKey::Restored, head.counts.restored);
             }
             head.revision = context.index;
-            let changed = chunks.into_values().flatten().filter(|chunk| chunk.is_changed).map(|chunk| chunk.targets);
+            let changed = chunks
+                .into_values()
+                .flatten()
+                .filter(|chunk| chunk.is_changed)
+                .map(|chunk| chunk.targets);
             put_head_and_chunks(context.tables, head, &Vec::from_iter(changed))?;
             if let Some(evidence) = evidence.filter(|_| has_new_failure) {
                 context.tables.put(&evidence)?;
@@ -95,16 +114,26 @@ impl Progress {
 }
 
 impl AtWork {
-    fn observe<T: ReadTables>(&mut self, tables: &T, observation: &Observation, at: Timestamp) -> Result<(), TablesError> {
+    fn observe<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        observation: &Observation,
+        at: Timestamp,
+    ) -> Result<(), TablesError> {
         let number = chunk_of(observation.target);
         let chunk = match self.chunks.entry(number) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
-                let targets: Option<RolloutTargets> = tables.get(&targets_key(self.head.id, number))?;
+                let targets: Option<RolloutTargets> =
+                    tables.get(&targets_key(self.head.id, number))?;
                 new.insert(targets.map(|targets| Chunk { targets, is_changed: false }))
             }
         };
-        let Some(chunk) = chunk.as_mut().filter(|chunk| chunk.targets.is_touched(observation.target)) else { return Ok(()) };
+        let Some(chunk) =
+            chunk.as_mut().filter(|chunk| chunk.targets.is_touched(observation.target))
+        else {
+            return Ok(());
+        };
         let is_recovered = self.head.purpose == Purpose::Rollback
             && chunk.targets.sets.disturbed.contains(observation.target)
             && observation.report.progress == Observed::Healthy
@@ -114,14 +143,19 @@ impl AtWork {
         self.is_counted |= counted.is_changed;
         if let Some(failure) = observation.report.failure.clone().filter(|_| counted.is_failed) {
             let (target, reverting) = (observation.target, counted.is_reverting);
-            self.is_counted |= self.add_failure(tables, FailedTarget { target, reverting, failure, at })?;
+            self.is_counted |=
+                self.add_failure(tables, FailedTarget { target, reverting, failure, at })?;
         }
         Ok(())
     }
 
-    /// Adds a failure, unless there are [`FAILURES_KEPT_MAX`] or one of the same target in the same direction. Returns whether it was
-    /// added.
-    fn add_failure<T: ReadTables>(&mut self, tables: &T, failed: FailedTarget) -> Result<bool, TablesError> {
+    /// Adds a failure, unless there are [`FAILURES_KEPT_MAX`] or one of the same target in the same
+    /// direction. Returns whether it was added.
+    fn add_failure<T: ReadTables>(
+        &mut self,
+        tables: &T,
+        failed: FailedTarget,
+    ) -> Result<bool, TablesError> {
         if self.head.failures_kept as usize >= FAILURES_KEPT_MAX {
             return Ok(false);
         }
@@ -129,9 +163,16 @@ impl AtWork {
         if self.evidence.is_none() {
             self.evidence = tables.get(&key(id.0))?;
         }
-        let evidence =
-            self.evidence.get_or_insert_with(|| RolloutEvidence { rollout: id, verdicts: Vec::new(), failures: Vec::new() });
-        if evidence.failures.iter().any(|kept| kept.target == failed.target && kept.reverting == failed.reverting) {
+        let evidence = self.evidence.get_or_insert_with(|| RolloutEvidence {
+            rollout: id,
+            verdicts: Vec::new(),
+            failures: Vec::new(),
+        });
+        if evidence
+            .failures
+            .iter()
+            .any(|kept| kept.target == failed.target && kept.reverting == failed.reverting)
+        {
             return Ok(false);
         }
         evidence.failures.push(failed);
@@ -141,22 +182,35 @@ impl AtWork {
     }
 }
 
-/// Whether the report takes into account the last step that assigned its target a release before the rollout `id` preempted others.
-fn is_last_step<T: ReadTables>(tables: &T, id: RolloutId, observation: &Observation) -> Result<bool, TablesError> {
+/// Whether the report takes into account the last step that assigned its target a release before
+/// the rollout `id` preempted others.
+fn is_last_step<T: ReadTables>(
+    tables: &T,
+    id: RolloutId,
+    observation: &Observation,
+) -> Result<bool, TablesError> {
     let assigned_by = observation.report.assigned_by;
     let mut preempted = match assigned_by {
-        Some(AssignedBy::Change(rollout) | AssignedBy::Revert(rollout) | AssignedBy::TakeOver(rollout)) => rollout,
+        Some(
+            AssignedBy::Change(rollout)
+            | AssignedBy::Revert(rollout)
+            | AssignedBy::TakeOver(rollout),
+        ) => rollout,
         Some(AssignedBy::Restart(_)) | None => return Ok(false),
     };
     // Each was preempted by a later one.
     while preempted < id {
-        let targets: Option<RolloutTargets> = tables.get(&targets_key(preempted, chunk_of(observation.target)))?;
+        let targets: Option<RolloutTargets> =
+            tables.get(&targets_key(preempted, chunk_of(observation.target)))?;
         let last = targets.and_then(|RolloutTargets { sets, .. }| match observation.target {
             target if sets.reverted.contains(target) => Some(AssignedBy::Revert(preempted)),
             target => sets.changed.contains(target).then_some(AssignedBy::Change(preempted)),
         });
         let head: Option<RolloutHead> = tables.get(&key(preempted.0))?;
-        let Some(next) = head.and_then(|head| head.preempted_by).filter(|_| last.is_none() || last == assigned_by) else {
+        let Some(next) = head
+            .and_then(|head| head.preempted_by)
+            .filter(|_| last.is_none() || last == assigned_by)
+        else {
             return Ok(false);
         };
         preempted = next;
@@ -174,9 +228,14 @@ struct Counted {
     is_reverting: bool,
 }
 
-/// Moves the target between the rollout's sets, as its report says. `is_recovered`: a preempted rollout left it at risk, and it is healthy on
-/// the release that that one assigned.
-fn count(head: &mut RolloutHead, targets: &mut RolloutTargets, observation: &Observation, is_recovered: bool) -> Counted {
+/// Moves the target between the rollout's sets, as its report says. `is_recovered`: a preempted
+/// rollout left it at risk, and it is healthy on the release that that one assigned.
+fn count(
+    head: &mut RolloutHead,
+    targets: &mut RolloutTargets,
+    observation: &Observation,
+    is_recovered: bool,
+) -> Counted {
     let (target, report, sets) = (observation.target, &observation.report, &mut targets.sets);
     let mut is_changed = false;
     let mut set = |chunk: &mut TargetChunk, is_member: bool| {

@@ -1,4 +1,5 @@
-//! Changes run-time settings without a build: a new release of the same artifact, rolled out like any other.
+//! Changes run-time settings without a build: a new release of the same artifact, rolled out like
+//! any other.
 
 use crate::{
     apply::context::Context,
@@ -46,14 +47,34 @@ pub(crate) fn reconfigure<T: Tables>(
     }
     context.tables.put(&pipeline)?;
     let file = pin(context, (&pipeline, &base.commit), file, Some(&base.file))?;
-    let release =
-        Release { id: id.clone(), file, by: by.clone(), authors: base.authors.clone().and(&by), created_at: context.at, ..base };
+    let release = Release {
+        id: id.clone(),
+        file,
+        by: by.clone(),
+        authors: base.authors.clone().and(&by),
+        created_at: context.at,
+        ..base
+    };
     context.tables.put(&release)?;
     pins::inherit_ref(context, stable, &release)?;
     uses::add_release(context.tables, &release)?;
     let event = context.event(Subject::Release(id.clone()), EventKind::ReleaseCreated);
-    event.data(DataKey::Release, stable).data(DataKey::Artifact, release.artifact).why_given(why.as_ref());
+    event
+        .data(DataKey::Release, stable)
+        .data(DataKey::Artifact, release.artifact)
+        .why_given(why.as_ref());
     context.created.push(Subject::Release(id.clone()));
     let reason = StartReason::Requested(why);
-    create(context, Request { environment, release: &id, purpose: Purpose::Deploy, reason, if_plan: None, is_forced: false, by })
+    create(
+        context,
+        Request {
+            environment,
+            release: &id,
+            purpose: Purpose::Deploy,
+            reason,
+            if_plan: None,
+            is_forced: false,
+            by,
+        },
+    )
 }

@@ -1,4 +1,5 @@
-//! Applies the request for a restart and its steps, which [`crate::rollout::restart_steps`] decides.
+//! Applies the request for a restart and its steps, which [`crate::rollout::restart_steps`]
+//! decides.
 
 use roaring::RoaringBitmap;
 
@@ -18,7 +19,8 @@ use crate::{
     tables::{Tables, key},
 };
 
-/// Begins a restart. A freeze does not forbid it, since no release changes; a cordoned target is restarted only by its name.
+/// Begins a restart. A freeze does not forbid it, since no release changes; a cordoned target is
+/// restarted only by its name.
 pub(crate) fn request<T: Tables>(
     context: &mut Context<'_, T>,
     name: &EnvironmentName,
@@ -32,11 +34,19 @@ pub(crate) fn request<T: Tables>(
         return Err(Rejection::Held { subject, holder: Subject::Rollout(holder) }.into());
     }
     if deployment.requested_restart().is_some() {
-        return Err(Rejection::Restarting { environment: subject, pipeline: Subject::Pipeline(pipeline.clone()) }.into());
+        return Err(Rejection::Restarting {
+            environment: subject,
+            pipeline: Subject::Pipeline(pipeline.clone()),
+        }
+        .into());
     }
     let assigned = assigned_sets(&deployment, None, &members(context.tables, name)?);
     if deployment.stable.is_none() && assigned.is_empty() {
-        return Err(Rejection::NotDeployed { environment: name.clone(), pipeline: pipeline.clone() }.into());
+        return Err(Rejection::NotDeployed {
+            environment: name.clone(),
+            pipeline: pipeline.clone(),
+        }
+        .into());
     }
     let running = assigned.into_values().fold(RoaringBitmap::new(), |all, targets| all | targets);
     let waiting = match target {
@@ -45,8 +55,13 @@ pub(crate) fn request<T: Tables>(
     };
     if waiting.is_empty() {
         return Err(match target {
-            Some(target) => invalid("target", format!("{target} does not run {pipeline} in {name}")),
-            None => invalid("pipeline", format!("no target of {name} that is not cordoned runs {pipeline}")),
+            Some(target) => {
+                invalid("target", format!("{target} does not run {pipeline} in {name}"))
+            }
+            None => invalid(
+                "pipeline",
+                format!("no target of {name} that is not cordoned runs {pipeline}"),
+            ),
         });
     }
     supersede(context, &mut deployment)?;
@@ -60,14 +75,26 @@ pub(crate) fn heal<T: Tables>(
     pipeline: &PipelineName,
     targets: &RoaringBitmap,
 ) -> Result<Subject, RuleError> {
-    let (deployment, members) = (context.deployment(name, pipeline)?, members(context.tables, name)?);
+    let (deployment, members) =
+        (context.deployment(name, pipeline)?, members(context.tables, name)?);
     let round = healing::next_round(&deployment, context.at);
-    let waiting = healing::targets_of_round(round.unwrap_or(1), &(targets & &members), members.len());
+    let waiting =
+        healing::targets_of_round(round.unwrap_or(1), &(targets & &members), members.len());
     let (Some(round), Some(first)) = (round, waiting.min()) else {
         return Ok(Subject::Environment(name.clone()));
     };
-    let only = context.tables.get::<Target>(&key(first))?.filter(|_| waiting.len() == 1).map(|target| target.info.name);
-    begin(context, deployment, (waiting, only.as_ref()), Some(&"its probes keep failing".to_owned()), round)
+    let only = context
+        .tables
+        .get::<Target>(&key(first))?
+        .filter(|_| waiting.len() == 1)
+        .map(|target| target.info.name);
+    begin(
+        context,
+        deployment,
+        (waiting, only.as_ref()),
+        Some(&"its probes keep failing".to_owned()),
+        round,
+    )
 }
 
 fn begin<T: Tables>(
@@ -79,7 +106,10 @@ fn begin<T: Tables>(
 ) -> Result<Subject, RuleError> {
     let subject = Subject::Environment(deployment.environment.clone());
     let event = context.event(subject.clone(), EventKind::EnvironmentRestartRequested);
-    event.data(DataKey::Pipeline, &deployment.pipeline).data(DataKey::Targets, waiting.len()).why_given(why);
+    event
+        .data(DataKey::Pipeline, &deployment.pipeline)
+        .data(DataKey::Targets, waiting.len())
+        .why_given(why);
     if let Some(target) = target {
         event.data(DataKey::Target, target);
     }
@@ -115,12 +145,20 @@ pub(crate) fn advance<T: Tables>(
     Ok(Subject::Environment(name.clone()))
 }
 
-/// Ends an open restart for a rollback, or a round of healing for anything else. Neither waits for it.
-pub(super) fn supersede<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) -> Result<(), RuleError> {
+/// Ends an open restart for a rollback, or a round of healing for anything else. Neither waits for
+/// it.
+pub(super) fn supersede<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+) -> Result<(), RuleError> {
     take_step(context, deployment, RestartStep::End(RestartState::Superseded))
 }
 
-fn take_step<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment, step: RestartStep) -> Result<(), RuleError> {
+fn take_step<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    step: RestartStep,
+) -> Result<(), RuleError> {
     let Some(mut restart) = deployment.open_restart().cloned() else { return Ok(()) };
     let healthy = restart.answers(context.tables, &deployment.pipeline)?.healthy;
     restart.restarted += healthy.len();
@@ -134,7 +172,9 @@ fn take_step<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deploymen
         }
         RestartStep::End(state) => {
             (restart.state, restart.waiting) = (state, RoaringBitmap::new());
-            context.event(subject, EventKind::EnvironmentRestartEnded).moved(RestartState::Restarting.name(), state.name())
+            context
+                .event(subject, EventKind::EnvironmentRestartEnded)
+                .moved(RestartState::Restarting.name(), state.name())
         }
     };
     event

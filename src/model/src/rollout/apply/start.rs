@@ -1,5 +1,5 @@
-//! Starts a rollout by the plan that the leader made for it. Checks that the plan is up to date, and that the pipeline file and the
-//! environment allow it.
+//! Starts a rollout by the plan that the leader made for it. Checks that the plan is up to date,
+//! and that the pipeline file and the environment allow it.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use crate::{
     protection::rules::check_entry,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
-        BlockReason, Deployment, EndReason, Gate, PreviousAssignments, Purpose, RollbackReason, Rollout, RolloutState,
+        BlockReason, Deployment, EndReason, Gate, PreviousAssignments, Purpose, RollbackReason,
+        Rollout, RolloutState,
         apply::{
             create::quarantine,
             hold, restart,
@@ -44,16 +45,27 @@ pub(super) fn start<T: Tables>(
     if rollout.state != RolloutState::Blocked {
         return Err(illegal(&rollout, RefusedStep::Start));
     }
-    let (environment, release) = (context.environment(&rollout.environment)?, context.release(&rollout.release)?);
+    let (environment, release) =
+        (context.environment(&rollout.environment)?, context.release(&rollout.release)?);
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     let place = Subject::Environment(rollout.environment.clone());
     match blocked(&environment, Some(&deployment), &rollout, context.at) {
         Some(BlockReason::Rollout(holder)) => {
-            return Err(Rejection::Held { subject: Subject::Rollout(id), holder: Subject::Rollout(holder) }.into());
+            return Err(Rejection::Held {
+                subject: Subject::Rollout(id),
+                holder: Subject::Rollout(holder),
+            }
+            .into());
         }
         Some(BlockReason::Frozen(_)) => return Err(Rejection::Frozen(place).into()),
-        // It was planned before the restart or the window began, or before the environment demanded more.
-        Some(BlockReason::Restart | BlockReason::Window { .. } | BlockReason::Promotion(_) | BlockReason::Approval { .. }) => {
+        // It was planned before the restart or the window began, or before the environment demanded
+        // more.
+        Some(
+            BlockReason::Restart
+            | BlockReason::Window { .. }
+            | BlockReason::Promotion(_)
+            | BlockReason::Approval { .. },
+        ) => {
             return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
         }
         Some(BlockReason::Planning) | None => {}
@@ -62,10 +74,14 @@ pub(super) fn start<T: Tables>(
     if !basis.is_current(context.tables, plan, &environment, &members, &deployment)? {
         return Err(Rejection::PlanOutdated(Subject::Rollout(id)).into());
     }
-    // Nothing that the plan depends on has changed, so a rejection now would be repeated for ever: the rollout ends instead.
+    // Nothing that the plan depends on has changed, so a rejection now would be repeated for ever:
+    // the rollout ends instead.
     let entry = (rollout.purpose, rollout.clearance.is_forced);
-    let checked = check_release(context.tables, &environment, &release, Some(&deployment), rollout.purpose);
-    if let Err(error) = checked.and_then(|()| check_entry(context.tables, &environment, &release, entry)) {
+    let checked =
+        check_release(context.tables, &environment, &release, Some(&deployment), rollout.purpose);
+    if let Err(error) =
+        checked.and_then(|()| check_entry(context.tables, &environment, &release, entry))
+    {
         return match error {
             RuleError::Rejected(rejection) => cancel(context, rollout, rejection),
             error => Err(error),
@@ -73,14 +89,28 @@ pub(super) fn start<T: Tables>(
     }
     let now = plan_digest(plan, deployment.stable.as_ref(), &rollout.release);
     if rollout.if_plan.is_some_and(|expected| expected != now) {
-        return cancel(context, rollout, Rejection::PlanChanged { subject: place, now: now.to_string() });
+        return cancel(
+            context,
+            rollout,
+            Rejection::PlanChanged { subject: place, now: now.to_string() },
+        );
     }
     let deploy = release.file.deploy_to(&environment.name);
     let shape = plan_shape(&deploy, &environment, rollout.purpose, plan.total);
     if !is_allowed(plan, &shape, &members) {
-        return Err(invalid("plan", format!("it is not one that {} allows for {}", rollout.release, environment.name)));
+        return Err(invalid(
+            "plan",
+            format!("it is not one that {} allows for {}", rollout.release, environment.name),
+        ));
     }
-    rollout.settings = planned_settings(context.tables, &release, &environment, Some(&deployment), rollout.purpose, plan)?;
+    rollout.settings = planned_settings(
+        context.tables,
+        &release,
+        &environment,
+        Some(&deployment),
+        rollout.purpose,
+        plan,
+    )?;
     rollout.stable = deployment.stable.clone();
     rollout.plan = plan.clone();
     rollout.plan.set_steps(&shape, &deploy, &rollout.head.settings);
@@ -117,7 +147,8 @@ pub(super) fn start<T: Tables>(
     save_head(context, rollout)
 }
 
-/// Ends a rollout for which no plan can be made, such as one whose release was quarantined meanwhile.
+/// Ends a rollout for which no plan can be made, such as one whose release was quarantined
+/// meanwhile.
 pub(super) fn reject<T: Tables>(
     context: &mut Context<'_, T>,
     id: RolloutId,
@@ -130,11 +161,16 @@ pub(super) fn reject<T: Tables>(
     cancel(context, rollout, rejection.clone())
 }
 
-fn cancel<T: Tables>(context: &mut Context<'_, T>, rollout: Rollout, rejection: Rejection) -> Result<Subject, RuleError> {
+fn cancel<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: Rollout,
+    rejection: Rejection,
+) -> Result<Subject, RuleError> {
     end(context, rollout, RolloutState::Canceled, Some(EndReason::Rejected(Box::new(rejection))))
 }
 
-/// Takes over the targets that the `open` rollout has changed. Those that it left at risk stay at risk.
+/// Takes over the targets that the `open` rollout has changed. Those that it left at risk stay at
+/// risk.
 fn take_over(rollout: &mut Rollout, open: &Rollout, members: &RoaringBitmap) {
     rollout.before = assigned_before(open, members);
     rollout.sets.disturbed = availability::left_behind(open, rollout, members);
@@ -143,13 +179,15 @@ fn take_over(rollout: &mut Rollout, open: &Rollout, members: &RoaringBitmap) {
     rollout.sets.down_before = &open.sets.down_before & &touched;
 }
 
-/// The `members` that are assigned another release than the stable one: those that `rollout` has changed, and those that it took over. One that
-/// has left gets the stable release should it return, as any that joins.
+/// The `members` that are assigned another release than the stable one: those that `rollout` has
+/// changed, and those that it took over. One that has left gets the stable release should it
+/// return, as any that joins.
 fn assigned_before(rollout: &Rollout, members: &RoaringBitmap) -> PreviousAssignments {
     let mut assigned: BTreeMap<Option<ReleaseId>, RoaringBitmap> = BTreeMap::new();
     let moved = &rollout.sets.changed - &rollout.sets.reverted;
     for (release, targets) in &rollout.before {
-        *assigned.entry(release.clone()).or_default() |= &(targets - &rollout.sets.changed) - &rollout.sets.reverted;
+        *assigned.entry(release.clone()).or_default() |=
+            &(targets - &rollout.sets.changed) - &rollout.sets.reverted;
     }
     *assigned.entry(Some(rollout.release.clone())).or_default() |= moved;
     assigned.values_mut().for_each(|targets| *targets &= members);
@@ -157,8 +195,13 @@ fn assigned_before(rollout: &Rollout, members: &RoaringBitmap) -> PreviousAssign
     assigned.into_iter().collect()
 }
 
-/// Ends the rollout at work, whose place the rollback takes, and quarantines the releases that it goes back from.
-fn preempt<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment, rollback: &Rollout) -> Result<(), RuleError> {
+/// Ends the rollout at work, whose place the rollback takes, and quarantines the releases that it
+/// goes back from.
+fn preempt<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollback: &Rollout,
+) -> Result<(), RuleError> {
     let why = rollback.start_reason.why().cloned();
     let mut gone_back_from: Vec<(ReleaseId, RolloutId)> = Vec::new();
     if let Some(id) = deployment.rollout {

@@ -1,4 +1,5 @@
-//! Steps that the commands on rollouts share: reads an open rollout, changes its state, stores it and ends it.
+//! Steps that the commands on rollouts share: reads an open rollout, changes its state, stores it
+//! and ends it.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use crate::{
     ids::RolloutId,
     rejection::{RefusedStep, Rejection, RuleError},
     rollout::{
-        Deployment, EndReason, OpenRollout, PastRollout, Pause, PauseReason, Purpose, Rollout, RolloutHead, RolloutState,
+        Deployment, EndReason, OpenRollout, PastRollout, Pause, PauseReason, Purpose, Rollout,
+        RolloutHead, RolloutState,
         apply::{catch_up::follow_stable, event_reason::EventReason, traffic},
         assignment::assigned_release,
     },
@@ -19,7 +21,8 @@ use crate::{
     task,
 };
 
-/// Appends an event about `rollout` that names its pipeline, environment and release, so that it can be read on its own.
+/// Appends an event about `rollout` that names its pipeline, environment and release, so that it
+/// can be read on its own.
 pub(crate) fn named_event<'c, T: Tables>(
     context: &'c mut Context<'_, T>,
     rollout: &RolloutHead,
@@ -33,27 +36,40 @@ pub(crate) fn named_event<'c, T: Tables>(
 }
 
 /// Pauses `rollout`. One that is paused already keeps its first reason.
-pub(super) fn pause<T: Tables>(context: &mut Context<'_, T>, rollout: &mut RolloutHead, reason: PauseReason) {
+pub(super) fn pause<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &mut RolloutHead,
+    reason: PauseReason,
+) {
     reason.describe(named_event(context, rollout, EventKind::RolloutPaused));
     rollout.paused.get_or_insert(Pause { reason, by: context.principal.clone(), at: context.at });
 }
 
-/// Reads the head of a rollout that has not ended and has the revision that the command expects. `step` is what it cannot do
-/// otherwise.
-pub(crate) fn open_head<T: Tables>(context: &Context<'_, T>, id: RolloutId, step: RefusedStep) -> Result<RolloutHead, RuleError> {
+/// Reads the head of a rollout that has not ended and has the revision that the command expects.
+/// `step` is what it cannot do otherwise.
+pub(crate) fn open_head<T: Tables>(
+    context: &Context<'_, T>,
+    id: RolloutId,
+    step: RefusedStep,
+) -> Result<RolloutHead, RuleError> {
     let rollout = context.rollout_head(id)?;
     context.check_revision(&Subject::Rollout(id), rollout.revision)?;
     if rollout.state.is_end() { Err(illegal(&rollout, step)) } else { Ok(rollout) }
 }
 
 /// Reads a whole rollout on the conditions of [`open_head`].
-pub(super) fn open<T: Tables>(context: &Context<'_, T>, id: RolloutId, step: RefusedStep) -> Result<Rollout, RuleError> {
+pub(super) fn open<T: Tables>(
+    context: &Context<'_, T>,
+    id: RolloutId,
+    step: RefusedStep,
+) -> Result<Rollout, RuleError> {
     open_head(context, id, step)?;
     context.rollout(id)
 }
 
-/// Reads as much of a rollout, and of its environment's members, as a batch of `targets` concerns: their chunks, and those in which targets
-/// may be unavailable. The conditions are those of [`open_head`].
+/// Reads as much of a rollout, and of its environment's members, as a batch of `targets` concerns:
+/// their chunks, and those in which targets may be unavailable. The conditions are those of
+/// [`open_head`].
 pub(super) fn open_batch<T: Tables>(
     context: &Context<'_, T>,
     id: RolloutId,
@@ -94,14 +110,20 @@ pub(super) fn move_to<T: Tables>(
     Ok(())
 }
 
-pub(super) fn save<T: Tables>(context: &mut Context<'_, T>, rollout: Rollout) -> Result<Subject, RuleError> {
+pub(super) fn save<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: Rollout,
+) -> Result<Subject, RuleError> {
     let subject = Subject::Rollout(rollout.id);
     context.store_rollout(rollout)?;
     Ok(subject)
 }
 
 /// Stores the head of a rollout whose other records have not changed.
-pub(crate) fn save_head<T: Tables>(context: &mut Context<'_, T>, mut rollout: RolloutHead) -> Result<Subject, RuleError> {
+pub(crate) fn save_head<T: Tables>(
+    context: &mut Context<'_, T>,
+    mut rollout: RolloutHead,
+) -> Result<Subject, RuleError> {
     rollout.revision = context.index;
     context.tables.put(&rollout)?;
     Ok(Subject::Rollout(rollout.id))
@@ -114,15 +136,18 @@ pub(super) fn end<T: Tables>(
     end: RolloutState,
     reason: Option<EndReason>,
 ) -> Result<Subject, RuleError> {
-    let (was_forward, was_back) = (rollout.state.is_forward(), rollout.state == RolloutState::RollingBack);
+    let (was_forward, was_back) =
+        (rollout.state.is_forward(), rollout.state == RolloutState::RollingBack);
     move_to(context, &mut rollout, end, reason.as_ref().map(|reason| reason as &dyn EventReason))?;
     rollout.paused = None;
     rollout.pending.clear();
     task::lifecycle::end_step(context, &mut rollout)?;
     rollout.end_reason = reason;
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
-    // There is no earlier release to go back to after a failed rollback. Every target keeps its assignment until a person decides.
-    let gave_up = end == RolloutState::Failed && was_forward && rollout.purpose == Purpose::Rollback;
+    // There is no earlier release to go back to after a failed rollback. Every target keeps its
+    // assignment until a person decides.
+    let gave_up =
+        end == RolloutState::Failed && was_forward && rollout.purpose == Purpose::Rollback;
     if gave_up {
         // Who left meanwhile follows the stable release should it come back.
         let members = members(context.tables, &rollout.environment)?;
@@ -135,13 +160,19 @@ pub(super) fn end<T: Tables>(
             deployment.retain(index, Some(rollout.release.clone()));
         }
     }
-    if rollout.started_at.is_some() && !matches!(end, RolloutState::Preempted | RolloutState::Canceled) {
-        // They were changed with the others, or held the rollout up until its deadline. One that was canceled leaves them as they are.
+    if rollout.started_at.is_some()
+        && !matches!(end, RolloutState::Preempted | RolloutState::Canceled)
+    {
+        // They were changed with the others, or held the rollout up until its deadline. One that
+        // was canceled leaves them as they are.
         deployment.catching_up.clear();
     }
     if end == RolloutState::Preempted {
-        // The rollback finds them where this rollout took them, not on a release that they had kept before it.
-        (&rollout.sets.changed | &rollout.sets.reverted).iter().for_each(|index| _ = deployment.stop_retaining(index));
+        // The rollback finds them where this rollout took them, not on a release that they had kept
+        // before it.
+        (&rollout.sets.changed | &rollout.sets.reverted)
+            .iter()
+            .for_each(|index| _ = deployment.stop_retaining(index));
     } else if was_back {
         settle_reverted(context, &mut deployment, &rollout)?;
     }
@@ -151,39 +182,49 @@ pub(super) fn end<T: Tables>(
         free_ports(context, &deployment, &rollout, &members)?;
         deployment.stable = Some(rollout.release.clone());
         traffic::complete(context, &mut deployment, &rollout)?;
-        task::lifecycle::adopt_schedules(context, &context.release(&rollout.release)?, &rollout.environment)?;
+        task::lifecycle::adopt_schedules(
+            context,
+            &context.release(&rollout.release)?,
+            &rollout.environment,
+        )?;
     } else if end == RolloutState::Canceled || was_back && end != RolloutState::Preempted {
-        // A rollback that turned back has left the traffic to another one, which may have been canceled since.
+        // A rollback that turned back has left the traffic to another one, which may have been
+        // canceled since.
         traffic::withdraw(context, &mut deployment, &rollout);
     }
     let was_started = rollout.started_at.is_some();
-    let was_aborted = (was_back && end != RolloutState::Preempted) || (was_started && end == RolloutState::Canceled);
+    let was_aborted = (was_back && end != RolloutState::Preempted)
+        || (was_started && end == RolloutState::Canceled);
     if was_aborted && rollout.purpose == Purpose::Rollback {
         clear_stable(context, &mut deployment);
     }
     deployment.rollout = deployment.rollout.filter(|id| *id != rollout.id);
     deployment.next = deployment.next.filter(|id| *id != rollout.id);
     deployment.rollback = deployment.rollback.filter(|id| *id != rollout.id);
-    let past = PastRollout { release: rollout.release.clone(), rollout: rollout.id, end, at: context.at };
+    let past =
+        PastRollout { release: rollout.release.clone(), rollout: rollout.id, end, at: context.at };
     deployment.remember(past);
     context.put_deployment(&mut deployment)?;
     context.tables.delete::<OpenRollout>(&OpenRollout::of(&rollout).key())?;
     save(context, rollout)
 }
 
-/// Takes the stable release out of quarantine, where the rollback that was to leave it put it: after an abort it stays.
+/// Takes the stable release out of quarantine, where the rollback that was to leave it put it:
+/// after an abort it stays.
 fn clear_stable<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) {
     let Some(stable) = deployment.stable.clone() else { return };
     let before = deployment.quarantined.len();
     deployment.quarantined.retain(|kept| kept.release != stable);
     if deployment.quarantined.len() < before {
         let environment = Subject::Environment(deployment.environment.clone());
-        context.event(environment, EventKind::EnvironmentQuarantineCleared).data(DataKey::Release, &stable);
+        context
+            .event(environment, EventKind::EnvironmentQuarantineCleared)
+            .data(DataKey::Release, &stable);
     }
 }
 
-/// Releases the targets that `rollout` reverted from whatever release they were retained on. Those that were lost follow the stable release
-/// when they return.
+/// Releases the targets that `rollout` reverted from whatever release they were retained on. Those
+/// that were lost follow the stable release when they return.
 fn settle_reverted<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
@@ -203,8 +244,8 @@ fn settle_reverted<T: Tables>(
     Ok(())
 }
 
-/// Leases `targets` the ports of the release that `rollout` goes back to, which they lack if they never ran it. Those without free ones go
-/// back all the same, and report that they fail.
+/// Leases `targets` the ports of the release that `rollout` goes back to, which they lack if they
+/// never ran it. Those without free ones go back all the same, and report that they fail.
 pub(super) fn lease_stable<T: Tables>(
     context: &mut Context<'_, T>,
     rollout: &RolloutHead,
@@ -217,8 +258,9 @@ pub(super) fn lease_stable<T: Tables>(
     Ok(())
 }
 
-/// Frees the `auto` ports that neither the new stable release nor the one before it uses, on targets that are healthy on the new one.
-/// Instances of the one before may still be draining. A rollback to an older release leases its ports again.
+/// Frees the `auto` ports that neither the new stable release nor the one before it uses, on
+/// targets that are healthy on the new one. Instances of the one before may still be draining. A
+/// rollback to an older release leases its ports again.
 fn free_ports<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &Deployment,
@@ -242,8 +284,8 @@ fn free_ports<T: Tables>(
     Ok(())
 }
 
-/// Leases the targets that this rollout left out the ports of the new stable release, which they follow from now on. Targets that are
-/// cordoned or have no free ports keep their assignment.
+/// Leases the targets that this rollout left out the ports of the new stable release, which they
+/// follow from now on. Targets that are cordoned or have no free ports keep their assignment.
 fn settle_left_out<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,

@@ -14,8 +14,8 @@ use crate::{
     rejection::RuleError,
     release::Release,
     rollout::{
-        Deployment, FailingRequests, Gate, PauseReason, Purpose, Rollout, RolloutHead, Round, Split, SplitPhase, Trial,
-        split::splittable,
+        Deployment, FailingRequests, Gate, PauseReason, Purpose, Rollout, RolloutHead, Round,
+        Split, SplitPhase, Trial, split::splittable,
     },
     tables::Tables,
     units::Millis,
@@ -25,10 +25,12 @@ use crate::{
 const WARM_UP_SHARE: u64 = 5;
 const WARM_UP_MAX: Millis = Millis::from_secs(30);
 
-/// Share of the serving targets, in percent, on which the warm release must answer for a rollback to move all traffic at once.
+/// Share of the serving targets, in percent, on which the warm release must answer for a rollback
+/// to move all traffic at once.
 const WARM_ENOUGH_PERCENT: u64 = 75;
 
-/// Sets the split for a rollout that starts. A deploy begins at weight 0, and ends the warm time of the release before the stable one.
+/// Sets the split for a rollout that starts. A deploy begins at weight 0, and ends the warm time of
+/// the release before the stable one.
 pub(super) fn start<T: Tables>(
     context: &Context<'_, T>,
     deployment: &mut Deployment,
@@ -38,9 +40,12 @@ pub(super) fn start<T: Tables>(
 ) -> Result<(), RuleError> {
     let before = deployment.split.take();
     if rollout.purpose == Purpose::Rollback {
-        deployment.split = before.filter(|split| split.phase == SplitPhase::Withdrawn && split.new != rollout.release);
+        deployment.split = before
+            .filter(|split| split.phase == SplitPhase::Withdrawn && split.new != rollout.release);
     }
-    let Some(old) = rollout.stable.as_ref().filter(|_| rollout.settings.unsplit.is_none()) else { return Ok(()) };
+    let Some(old) = rollout.stable.as_ref().filter(|_| rollout.settings.unsplit.is_none()) else {
+        return Ok(());
+    };
     let settings = &rollout.settings;
     deployment.split = Some(Split {
         rollout: rollout.id,
@@ -57,21 +62,34 @@ pub(super) fn start<T: Tables>(
     Ok(())
 }
 
-/// Gives the new release the traffic of the rollout's present step, and begins a round if that step is judged. A suspect release gets none.
-pub(super) fn shift<T: Tables>(context: &mut Context<'_, T>, rollout: &Rollout) -> Result<(), RuleError> {
+/// Gives the new release the traffic of the rollout's present step, and begins a round if that step
+/// is judged. A suspect release gets none.
+pub(super) fn shift<T: Tables>(
+    context: &mut Context<'_, T>,
+    rollout: &Rollout,
+) -> Result<(), RuleError> {
     let mut deployment = context.deployment(&rollout.environment, &rollout.pipeline)?;
     // A rollback that waits for its plan has taken the traffic already.
     let is_held = deployment.rollback.is_some();
-    let Some(split) = deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held) else { return Ok(()) };
+    let Some(split) =
+        deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held)
+    else {
+        return Ok(());
+    };
     let mut trial = Trial::default();
-    if !matches!(rollout.paused.as_ref().map(|pause| &pause.reason), Some(PauseReason::Suspect(_))) {
+    if !matches!(rollout.paused.as_ref().map(|pause| &pause.reason), Some(PauseReason::Suspect(_)))
+    {
         let members = members(context.tables, &rollout.environment)?;
         trial = Trial::of(rollout, &(&members - lost_of(context.tables, &members)?));
         if rollout.pending.contains(&Gate::Analysis) {
             split.rounds += 1;
             trial.round = Some(Round {
                 first: split.rounds,
-                region: rollout.plan.waves.get(rollout.wave as usize).and_then(|wave| wave.region.clone()),
+                region: rollout
+                    .plan
+                    .waves
+                    .get(rollout.wave as usize)
+                    .and_then(|wave| wave.region.clone()),
                 limits: rollout.settings.analysis.limits(),
                 warm_up: Millis(rollout.settings.bake.0 / WARM_UP_SHARE).min(WARM_UP_MAX),
             });
@@ -88,28 +106,41 @@ pub(super) fn complete<T: Tables>(
     rollout: &RolloutHead,
 ) -> Result<(), RuleError> {
     let is_held = deployment.rollback.is_some();
-    let Some(split) = deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held) else { return Ok(()) };
-    let keep_warm = context.release(&rollout.release)?.file.deploy_to(&rollout.environment).keep_warm;
+    let Some(split) =
+        deployment.split.as_mut().filter(|split| split.rollout == rollout.id && !is_held)
+    else {
+        return Ok(());
+    };
+    let keep_warm =
+        context.release(&rollout.release)?.file.deploy_to(&rollout.environment).keep_warm;
     enter(context, split, rollout.id, SplitPhase::Complete { until: context.at.plus(keep_warm) });
     deployment.split.take_if(|_| keep_warm == Millis(0));
     Ok(())
 }
 
 /// Takes all traffic from the release of a rollout that turns back or is canceled.
-pub(super) fn withdraw<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment, rollout: &RolloutHead) {
+pub(super) fn withdraw<T: Tables>(
+    context: &mut Context<'_, T>,
+    deployment: &mut Deployment,
+    rollout: &RolloutHead,
+) {
     if let Some(split) = deployment.split.as_mut().filter(|split| split.rollout == rollout.id) {
         enter(context, split, rollout.id, SplitPhase::Withdrawn);
     }
-    // A rollback that took the traffic from the stable release gives it back, unless another rollback wants the same.
+    // A rollback that took the traffic from the stable release gives it back, unless another
+    // rollback wants the same.
     let is_only_rollback = rollout.purpose == Purpose::Rollback
         && deployment.rollback.is_none_or(|waiting| waiting == rollout.id)
         && deployment.rollout.is_none_or(|running| running == rollout.id);
     let stable = deployment.stable.as_ref();
-    deployment.split.take_if(|split| is_only_rollback && split.phase == SplitPhase::Withdrawn && Some(&split.new) == stable);
+    deployment.split.take_if(|split| {
+        is_only_rollback && split.phase == SplitPhase::Withdrawn && Some(&split.new) == stable
+    });
 }
 
-/// Moves the traffic for a rollback that is being created: away from a release on trial, or back to the warm release if enough of its
-/// instances answer. Only the second case reads targets, a record for each 1,024.
+/// Moves the traffic for a rollback that is being created: away from a release on trial, or back to
+/// the warm release if enough of its instances answer. Only the second case reads targets, a record
+/// for each 1,024.
 pub(super) fn roll_back<T: Tables>(
     context: &mut Context<'_, T>,
     deployment: &mut Deployment,
@@ -135,7 +166,10 @@ pub(super) fn roll_back<T: Tables>(
 /// Stops the warm release of `deployment`, if there is one.
 pub(super) fn end_warm_time<T: Tables>(context: &mut Context<'_, T>, deployment: &mut Deployment) {
     if let Some(split) = deployment.split.take_if(|split| split.warm_until().is_some()) {
-        let event = context.event(Subject::Environment(deployment.environment.clone()), EventKind::EnvironmentWarmTimeEnded);
+        let event = context.event(
+            Subject::Environment(deployment.environment.clone()),
+            EventKind::EnvironmentWarmTimeEnded,
+        );
         event.data(DataKey::Pipeline, &deployment.pipeline).data(DataKey::Release, &split.old);
     }
 }
@@ -162,11 +196,18 @@ pub(crate) fn record_failing_requests<T: Tables>(
     pipeline: &PipelineName,
     failing: Option<FailingRequests>,
 ) -> Result<Subject, RuleError> {
-    let (mut deployment, subject) = (context.deployment(name, pipeline)?, Subject::Environment(name.clone()));
-    if !deployment.is_in_use() && failing.is_some() || deployment.failing.is_some() == failing.is_some() {
+    let (mut deployment, subject) =
+        (context.deployment(name, pipeline)?, Subject::Environment(name.clone()));
+    if !deployment.is_in_use() && failing.is_some()
+        || deployment.failing.is_some() == failing.is_some()
+    {
         return Ok(subject);
     }
-    let kind = if failing.is_some() { EventKind::EnvironmentRequestsFailing } else { EventKind::EnvironmentRequestsRecovered };
+    let kind = if failing.is_some() {
+        EventKind::EnvironmentRequestsFailing
+    } else {
+        EventKind::EnvironmentRequestsRecovered
+    };
     let event = context.event(subject.clone(), kind).data(DataKey::Pipeline, pipeline);
     if let Some(FailingRequests { requests, errors }) = failing {
         event.data(DataKey::Requests, requests).data(DataKey::Failed, errors);
@@ -177,7 +218,12 @@ pub(crate) fn record_failing_requests<T: Tables>(
 }
 
 /// Changes the phase, with an event of the rollout `by` if that moves traffic.
-fn enter<T: Tables>(context: &mut Context<'_, T>, split: &mut Split, by: RolloutId, phase: SplitPhase) {
+fn enter<T: Tables>(
+    context: &mut Context<'_, T>,
+    split: &mut Split,
+    by: RolloutId,
+    phase: SplitPhase,
+) {
     let before: Weight = split.weight();
     split.phase = phase;
     if split.weight() != before {
@@ -187,10 +233,11 @@ fn enter<T: Tables>(context: &mut Context<'_, T>, split: &mut Split, by: Rollout
 }
 
 impl Trial {
-    /// The shares of the present step of `rollout`, without a round. `present` are the environment's members that are not lost.
+    /// The shares of the present step of `rollout`, without a round. `present` are the
+    /// environment's members that are not lost.
     ///
-    /// Regions that have passed get all traffic, and later ones none. No weight exceeds the share of targets that are healthy on the new
-    /// release.
+    /// Regions that have passed get all traffic, and later ones none. No weight exceeds the share
+    /// of targets that are healthy on the new release.
     pub(crate) fn of(rollout: &Rollout, present: &RoaringBitmap) -> Self {
         let (mut trial, mut first_wave) = (Self::default(), 0);
         let (mut weighted, mut all_healthy, mut all) = (0, 0, 0);
@@ -205,13 +252,23 @@ impl Trial {
             let targets = (targets & present) - &rollout.sets.left_out;
             let healthy = targets.intersection_len(&rollout.sets.healthy);
             let paired = Weight::of(healthy, targets.len());
-            let shares = Shares { weight: if is_enforced(Check::HealthyShare) { planned.min(paired) } else { planned }, paired };
+            let shares = Shares {
+                weight: if is_enforced(Check::HealthyShare) {
+                    planned.min(paired)
+                } else {
+                    planned
+                },
+                paired,
+            };
             trial.regions.extend(waves[0].region.clone().map(|region| (region, shares)));
             weighted += u64::from(shares.weight.0) * targets.len();
             (all_healthy, all) = (all_healthy + healthy, all + targets.len());
         }
         let paired = Weight::of(all_healthy, all);
-        trial.overall = Shares { weight: Weight::of(weighted, all * u64::from(Weight::ALL.0)).min(paired), paired };
+        trial.overall = Shares {
+            weight: Weight::of(weighted, all * u64::from(Weight::ALL.0)).min(paired),
+            paired,
+        };
         trial
     }
 }

@@ -5,7 +5,8 @@ use crate::{
     units::Millis,
 };
 
-/// The longest time for which a check goes on after the end of its step, while more data may still decide it.
+/// The longest time for which a check goes on after the end of its step, while more data may still
+/// decide it.
 pub const OVERTIME: Millis = Millis::from_secs(60);
 
 /// A verdict with its evidence.

@@ -1,4 +1,5 @@
-//! The verdicts of HTTP and Prometheus gates, and when the leader makes their requests. Knows nothing of how requests travel.
+//! The verdicts of HTTP and Prometheus gates, and when the leader makes their requests. Knows
+//! nothing of how requests travel.
 
 use swell_analysis::kayenta::{self, Comparison, Direction};
 
@@ -15,12 +16,14 @@ pub const HTTP_REQUESTS_PER_SECOND: u64 = 10;
 /// The fewest requests with which an HTTP gate passes.
 const HTTP_REQUESTS_MIN: u64 = 20;
 
-/// A new leader begins to count from zero. It then needs half of the requests of a step, or of the overtime if that is shorter.
+/// A new leader begins to count from zero. It then needs half of the requests of a step, or of the
+/// overtime if that is shorter.
 fn http_requests_needed(duration: Millis) -> u64 {
     (duration.min(OVERTIME).0 * HTTP_REQUESTS_PER_SECOND / 2000).max(HTTP_REQUESTS_MIN)
 }
 
-/// Consecutive values that decide a Prometheus gate: out of bounds they fail it, and within bounds they pass it at the end of the bake.
+/// Consecutive values that decide a Prometheus gate: out of bounds they fail it, and within bounds
+/// they pass it at the end of the bake.
 const IN_A_ROW: u32 = 3;
 
 /// What the leader has measured for one gate of the pipeline file.
@@ -29,7 +32,8 @@ pub enum GateReading {
     Http(HttpReading),
     /// Of a Prometheus gate with a bound.
     Query(QueryReading),
-    /// Of a Prometheus gate with `compare`: the values of the new release and of the old one, at [`comparison_times`].
+    /// Of a Prometheus gate with `compare`: the values of the new release and of the old one, at
+    /// [`comparison_times`].
     Series(Result<(Vec<f64>, Vec<f64>), QueryError>),
 }
 
@@ -70,8 +74,11 @@ impl QueryReading {
     /// Takes the next answer to the query of `gate`.
     pub fn record(&mut self, gate: &Gate, answer: Result<f64, QueryError>) {
         if let Ok(value) = answer {
-            (self.violations, self.within_bounds) =
-                if gate.allows(value) { (0, self.within_bounds + 1) } else { (self.violations + 1, 0) };
+            (self.violations, self.within_bounds) = if gate.allows(value) {
+                (0, self.within_bounds + 1)
+            } else {
+                (self.violations + 1, 0)
+            };
         }
         self.last = answer;
     }
@@ -82,19 +89,31 @@ pub fn query_interval(duration: Millis) -> Millis {
     Millis(duration.0 / 10).clamp(Millis::from_secs(1), Millis::from_secs(15))
 }
 
-/// How long before the end of `bake` each value of a comparison is read. The windows of the values fill the bake and do not overlap.
+/// How long before the end of `bake` each value of a comparison is read. The windows of the values
+/// fill the bake and do not overlap.
 pub fn comparison_times(gate: &Gate, bake: Millis) -> Vec<Millis> {
     let window = gate.window(bake);
     (0..bake.0 / window.0).map(|place| Millis(place * window.0)).collect()
 }
 
-/// The verdict of `gate`, if it is due. A gate that has no data at the end of its overtime pauses the rollout.
-pub(super) fn conclude(rollout: &RolloutHead, gate: &Gate, elapsed: Millis, reading: &GateReading) -> Option<Conclusion> {
+/// The verdict of `gate`, if it is due. A gate that has no data at the end of its overtime pauses
+/// the rollout.
+pub(super) fn conclude(
+    rollout: &RolloutHead,
+    gate: &Gate,
+    elapsed: Millis,
+    reading: &GateReading,
+) -> Option<Conclusion> {
     let duration = rollout.step_duration();
     let (is_over, is_late) = (elapsed >= duration, elapsed.0 >= duration.0 + OVERTIME.0);
-    let failure = if gate.on_failure() == OnFailure::Pause { Verdict::Suspect } else { Verdict::Fail };
-    let of_query =
-        |verdict, result| (verdict, Evidence::Query { query: gate.query(&rollout.release, &rollout.environment), result });
+    let failure =
+        if gate.on_failure() == OnFailure::Pause { Verdict::Suspect } else { Verdict::Fail };
+    let of_query = |verdict, result| {
+        (
+            verdict,
+            Evidence::Query { query: gate.query(&rollout.release, &rollout.environment), result },
+        )
+    };
     let unanswered = |error: &QueryError| {
         let is_final = is_late || *error == QueryError::NotConfigured;
         is_final.then(|| of_query(Verdict::Inconclusive, QueryResult::Unanswered(error.clone())))
@@ -102,17 +121,34 @@ pub(super) fn conclude(rollout: &RolloutHead, gate: &Gate, elapsed: Millis, read
     match reading {
         GateReading::Http(HttpReading { requests, failed, last_failure }) => {
             let success = gate.success.unwrap_or(BasisPoints::ALL);
-            let exceeds = |of: u64| failed * u64::from(BasisPoints::ALL.0) > of * u64::from(BasisPoints::ALL.0 - success.0);
-            let expected = (duration.0 * HTTP_REQUESTS_PER_SECOND / 1000).max(HTTP_REQUESTS_MIN).max(*requests);
-            let is_complete = is_over && *requests >= if is_late { HTTP_REQUESTS_MIN } else { http_requests_needed(duration) };
+            let exceeds = |of: u64| {
+                failed * u64::from(BasisPoints::ALL.0)
+                    > of * u64::from(BasisPoints::ALL.0 - success.0)
+            };
+            let expected = (duration.0 * HTTP_REQUESTS_PER_SECOND / 1000)
+                .max(HTTP_REQUESTS_MIN)
+                .max(*requests);
+            let is_complete = is_over
+                && *requests
+                    >= if is_late { HTTP_REQUESTS_MIN } else { http_requests_needed(duration) };
             let verdict = match () {
                 () if exceeds(if is_complete { *requests } else { expected }) => failure,
                 () if is_complete => Verdict::Pass,
                 () if is_late => Verdict::Inconclusive,
                 () => return None,
             };
-            let (path, last_failure) = (gate.http.clone().unwrap_or_default(), last_failure.clone());
-            Some((verdict, Evidence::Http { path, requests: *requests, failed: *failed, success, last_failure }))
+            let (path, last_failure) =
+                (gate.http.clone().unwrap_or_default(), last_failure.clone());
+            Some((
+                verdict,
+                Evidence::Http {
+                    path,
+                    requests: *requests,
+                    failed: *failed,
+                    success,
+                    last_failure,
+                },
+            ))
         }
         GateReading::Query(QueryReading { last: Ok(value), violations, within_bounds }) => {
             let verdict = match *violations {
@@ -120,21 +156,40 @@ pub(super) fn conclude(rollout: &RolloutHead, gate: &Gate, elapsed: Millis, read
                 count if count >= IN_A_ROW || count > 0 && is_late => failure,
                 _ => return None,
             };
-            Some(of_query(verdict, QueryResult::Value { value: number(*value), below: gate.below, above: gate.above }))
+            Some(of_query(
+                verdict,
+                QueryResult::Value { value: number(*value), below: gate.below, above: gate.above },
+            ))
         }
-        GateReading::Query(QueryReading { last: Err(error), .. }) | GateReading::Series(Err(error)) => unanswered(error),
+        GateReading::Query(QueryReading { last: Err(error), .. })
+        | GateReading::Series(Err(error)) => unanswered(error),
         GateReading::Series(Ok((new, old))) => {
             let compare = gate.compare?;
-            let direction = if compare == Compare::NotHigher { Direction::Increase } else { Direction::Decrease };
+            let direction = if compare == Compare::NotHigher {
+                Direction::Increase
+            } else {
+                Direction::Decrease
+            };
             let verdict = match kayenta::compare(new, old, direction) {
-                _ if new.len().min(old.len()) < kayenta::POINTS_MIN => return unanswered(&QueryError::NoData),
+                _ if new.len().min(old.len()) < kayenta::POINTS_MIN => {
+                    return unanswered(&QueryError::NoData);
+                }
                 Comparison::NoData => return unanswered(&QueryError::NoData),
                 Comparison::Pass => Verdict::Pass,
                 Comparison::Worse => failure,
             };
             let mean = |values: &[f64]| number(values.iter().sum::<f64>() / values.len() as f64);
             let (is_worse, points) = (verdict != Verdict::Pass, new.len() as u32);
-            Some(of_query(verdict, QueryResult::Compared { compare, is_worse, new_mean: mean(new), old_mean: mean(old), points }))
+            Some(of_query(
+                verdict,
+                QueryResult::Compared {
+                    compare,
+                    is_worse,
+                    new_mean: mean(new),
+                    old_mean: mean(old),
+                    points,
+                },
+            ))
         }
     }
 }
@@ -142,5 +197,9 @@ pub(super) fn conclude(rollout: &RolloutHead, gate: &Gate, elapsed: Millis, read
 /// A value with six significant digits, as text: state holds no floating-point numbers.
 fn number(value: f64) -> String {
     let rounded: f64 = format!("{value:.5e}").parse().unwrap_or(value);
-    if rounded == 0.0 || (1e-6..1e15).contains(&rounded.abs()) { rounded.to_string() } else { format!("{rounded:e}") }
+    if rounded == 0.0 || (1e-6..1e15).contains(&rounded.abs()) {
+        rounded.to_string()
+    } else {
+        format!("{rounded:e}")
+    }
 }

@@ -1,4 +1,5 @@
-//! The verdict on users' requests: what the judge's findings mean at this time of the bake. The statistics are in `swell_analysis`.
+//! The verdict on users' requests: what the judge's findings mean at this time of the bake. The
+//! statistics are in `swell_analysis`.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +19,12 @@ use crate::{
     units::Millis,
 };
 
-/// Time without a fresh report after which a gateway pauses the rollout. Well below the minute after which a silent gateway is forgotten.
+/// Time without a fresh report after which a gateway pauses the rollout. Well below the minute
+/// after which a silent gateway is forgotten.
 pub const GATEWAY_SILENCE_MAX: Millis = Millis::from_secs(20);
 
-/// The judge leaves out short bursts of errors and of slow answers. Before this time, all of a short bake may look like one.
+/// The judge leaves out short bursts of errors and of slow answers. Before this time, all of a
+/// short bake may look like one.
 const BURSTS_CLEAR_AFTER: Millis = Millis::from_secs(20);
 
 /// What the gateways have reported on one round.
@@ -29,7 +32,8 @@ const BURSTS_CLEAR_AFTER: Millis = Millis::from_secs(20);
 pub struct TrafficReading {
     pub key: TrialKey,
     pub traffic: TrialTraffic,
-    /// The names of the gateways that owe a report, each with the time for which it has been silent.
+    /// The names of the gateways that owe a report, each with the time for which it has been
+    /// silent.
     pub silent: Vec<(String, Millis)>,
 }
 
@@ -38,7 +42,8 @@ pub struct TrafficReading {
 pub struct GatewaySilence(BTreeMap<GatewayId, Millis>);
 
 impl GatewaySilence {
-    /// Completes `traffic` to a reading at `now`: every registered gateway that serves a service of `split` must be in it.
+    /// Completes `traffic` to a reading at `now`: every registered gateway that serves a service of
+    /// `split` must be in it.
     ///
     /// # Errors
     /// [`TablesError`] when state cannot be read.
@@ -50,11 +55,17 @@ impl GatewaySilence {
         now: Millis,
     ) -> Result<TrafficReading, TablesError> {
         let (pipeline, environment) = (&key.pipeline, &key.environment);
-        let service = |service| ServiceKey { pipeline: pipeline.clone(), environment: environment.clone(), service };
+        let service = |service| ServiceKey {
+            pipeline: pipeline.clone(),
+            environment: environment.clone(),
+            service,
+        };
         let services: Vec<ServiceKey> = split.services.iter().cloned().map(service).collect();
         let (before, mut silent) = (std::mem::take(&mut self.0), Vec::new());
         tables.for_each(Scan::all(), |gateway: RegisteredGateway| {
-            if !traffic.gateways.contains(&gateway.id) && services.iter().any(|service| gateway.serves.contains(service)) {
+            if !traffic.gateways.contains(&gateway.id)
+                && services.iter().any(|service| gateway.serves.contains(service))
+            {
                 let since = before.get(&gateway.id).copied().unwrap_or(now);
                 silent.push((gateway.name, Millis(now.0.saturating_sub(since.0))));
                 self.0.insert(gateway.id, since);
@@ -64,14 +75,25 @@ impl GatewaySilence {
     }
 }
 
-/// Judges each service of `split`, for the gateways of the region that is being changed and for those without a region. The most telling
-/// result comes first. Empty between two bakes.
-pub fn assess(rollout: &RolloutHead, split: &Split, traffic: &TrialTraffic) -> Vec<TrafficEvidence> {
-    let Some(round) = split.trial().and_then(|trial| trial.round.as_ref()) else { return Vec::new() };
-    let regions: Vec<Option<&String>> = round.region.as_ref().map(Some).into_iter().chain([None]).collect();
+/// Judges each service of `split`, for the gateways of the region that is being changed and for
+/// those without a region. The most telling result comes first. Empty between two bakes.
+pub fn assess(
+    rollout: &RolloutHead,
+    split: &Split,
+    traffic: &TrialTraffic,
+) -> Vec<TrafficEvidence> {
+    let Some(round) = split.trial().and_then(|trial| trial.round.as_ref()) else {
+        return Vec::new();
+    };
+    let regions: Vec<Option<&String>> =
+        round.region.as_ref().map(Some).into_iter().chain([None]).collect();
     let (analysis, nothing) = (&rollout.settings.analysis, Report::default());
     let mut results = Vec::new();
-    for (service, region) in split.services.iter().flat_map(|service| regions.iter().map(move |region| (service, *region))) {
+    for (service, region) in split
+        .services
+        .iter()
+        .flat_map(|service| regions.iter().map(move |region| (service, *region)))
+    {
         let shares = split.at_gateway(region.map_or("", String::as_str)).shares;
         let rules = Rules {
             shares,
@@ -105,8 +127,14 @@ pub fn assess(rollout: &RolloutHead, split: &Split, traffic: &TrialTraffic) -> V
     results
 }
 
-/// The verdict of the analysis, if it is due. Partial data may fail a release; a pass needs fresh data from every gateway.
-pub(super) fn conclude(rollout: &RolloutHead, split: &Split, elapsed: Millis, reading: &TrafficReading) -> Option<Conclusion> {
+/// The verdict of the analysis, if it is due. Partial data may fail a release; a pass needs fresh
+/// data from every gateway.
+pub(super) fn conclude(
+    rollout: &RolloutHead,
+    split: &Split,
+    elapsed: Millis,
+    reading: &TrafficReading,
+) -> Option<Conclusion> {
     if let Some(fuse) = reading.traffic.fuse.as_ref().filter(|_| split.has_fuse) {
         return Some((Verdict::Fail, Evidence::Fuse(fuse.clone())));
     }
@@ -116,35 +144,54 @@ pub(super) fn conclude(rollout: &RolloutHead, split: &Split, elapsed: Millis, re
     let (analysis, bake) = (&rollout.settings.analysis, rollout.settings.bake);
     let results = assess(rollout, split, &reading.traffic);
     let first = results.first()?;
-    let enforced = |verdict| if analysis.mode == AnalysisMode::Shadow { Verdict::Pass } else { verdict };
+    let enforced =
+        |verdict| if analysis.mode == AnalysisMode::Shadow { Verdict::Pass } else { verdict };
     let concluded = |verdict| Some((enforced(verdict), Evidence::Traffic(Box::new(first.clone()))));
     if matches!(first.assessment.finding, Finding::Worse(_)) {
         return concluded(Verdict::Fail);
     }
     if reading.silent.iter().any(|(_, silence)| *silence >= GATEWAY_SILENCE_MAX) {
-        let names = reading.silent.iter().take(SAMPLE_NAMES_MAX).map(|(name, _)| name.clone()).collect();
-        return Some((enforced(Verdict::Inconclusive), Evidence::GatewaysSilent { names, count: reading.silent.len() as u64 }));
+        let names =
+            reading.silent.iter().take(SAMPLE_NAMES_MAX).map(|(name, _)| name.clone()).collect();
+        return Some((
+            enforced(Verdict::Inconclusive),
+            Evidence::GatewaysSilent { names, count: reading.silent.len() as u64 },
+        ));
     }
     // The bake counts from when gateways applied the weight, if any gateway measures for it.
-    let watched = if reading.traffic.watched > Millis(0) { reading.traffic.watched.min(elapsed) } else { elapsed };
+    let watched = if reading.traffic.watched > Millis(0) {
+        reading.traffic.watched.min(elapsed)
+    } else {
+        elapsed
+    };
     if watched < bake || !reading.silent.is_empty() {
         return None;
     }
     // A judge in shadow mode does not delay a rollout.
-    let end = if analysis.mode == AnalysisMode::Shadow { bake } else { Millis(bake.0 + OVERTIME.0) };
-    if watched < end && results.iter().any(|result| needs_overtime(result, analysis, watched, end)) {
+    let end =
+        if analysis.mode == AnalysisMode::Shadow { bake } else { Millis(bake.0 + OVERTIME.0) };
+    if watched < end && results.iter().any(|result| needs_overtime(result, analysis, watched, end))
+    {
         return None;
     }
     concluded(match first.assessment.finding {
         Finding::Suspect(_) if analysis.judge == Judge::Threshold => Verdict::Fail,
         Finding::Worse(_) | Finding::Suspect(_) => Verdict::Suspect,
-        Finding::TooFewRequests if analysis.inconclusive == Inconclusive::Pause => Verdict::Inconclusive,
+        Finding::TooFewRequests if analysis.inconclusive == Inconclusive::Pause => {
+            Verdict::Inconclusive
+        }
         Finding::TooFewRequests | Finding::Leaning | Finding::Fine => Verdict::Pass,
     })
 }
 
-/// Whether watching until `end` may change the result: the sequential test may still fire, or enough requests may still come.
-fn needs_overtime(result: &TrafficEvidence, analysis: &Analysis, watched: Millis, end: Millis) -> bool {
+/// Whether watching until `end` may change the result: the sequential test may still fire, or
+/// enough requests may still come.
+fn needs_overtime(
+    result: &TrafficEvidence,
+    analysis: &Analysis,
+    watched: Millis,
+    end: Millis,
+) -> bool {
     let (new, old) = (result.assessment.new.requests, result.assessment.old.requests);
     match result.assessment.finding {
         _ if watched < BURSTS_CLEAR_AFTER && looks_worse(&result.assessment, analysis) => true,
@@ -162,7 +209,9 @@ fn needs_overtime(result: &TrafficEvidence, analysis: &Analysis, watched: Millis
 /// Whether the bare figures exceed the limits, be that chance or not.
 fn looks_worse(Assessment { new, old, .. }: &Assessment, analysis: &Analysis) -> bool {
     let error_share = |figures: &Figures| figures.errors as f64 / figures.requests.max(1) as f64;
-    let is_slower =
-        |(new_us, old_us): (u64, u64)| new_us as f64 > (old_us as f64 * analysis.p99.as_f64()).max(old_us as f64 + 25_000.0);
-    error_share(new) > error_share(old) * analysis.error_rate.as_f64() || new.p50_us.zip(old.p50_us).is_some_and(is_slower)
+    let is_slower = |(new_us, old_us): (u64, u64)| {
+        new_us as f64 > (old_us as f64 * analysis.p99.as_f64()).max(old_us as f64 + 25_000.0)
+    };
+    error_share(new) > error_share(old) * analysis.error_rate.as_f64()
+        || new.p50_us.zip(old.p50_us).is_some_and(is_slower)
 }

@@ -1,5 +1,6 @@
-//! Decides which targets are reverted next. Where new instances start beside the old, all targets are reverted at once. Where they replace
-//! them in place, targets are reverted in batches within `rollback.max_unavailable`, and one zone at a time with `spread = "zone"`.
+//! Decides which targets are reverted next. Where new instances start beside the old, all targets
+//! are reverted at once. Where they replace them in place, targets are reverted in batches within
+//! `rollback.max_unavailable`, and one zone at a time with `spread = "zone"`.
 
 use roaring::RoaringBitmap;
 
@@ -15,7 +16,11 @@ use crate::{
     tables::{ReadTables, TablesError},
 };
 
-pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions) -> Result<Next, TablesError> {
+pub(super) fn next<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    seen: &Conditions,
+) -> Result<Next, TablesError> {
     let sets = &rollout.sets;
     let members = members(tables, &rollout.environment)?;
     let touched = rollout.touched() & &members;
@@ -27,7 +32,9 @@ pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditio
     if unreverted.is_empty() {
         let unreachable = &missing & &(&seen.lost | &(&missing - &seen.connected));
         if !late && !missing.is_subset(&seen.lost) {
-            return Ok(Next::wait(WaitReason::Restoration { targets: TargetSample::of(tables, &(&missing - &seen.lost))? }));
+            return Ok(Next::wait(WaitReason::Restoration {
+                targets: TargetSample::of(tables, &(&missing - &seen.lost))?,
+            }));
         }
         if missing != unreachable && !rollout.is_rollback_late() {
             return Ok(record_elapsed(rollout, seen));
@@ -44,7 +51,9 @@ pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditio
     }
     let on_the_way = at_risk(rollout, &members, &seen.lost);
     if on_the_way.is_empty() {
-        return Ok(Next::wait(WaitReason::Connection { targets: TargetSample::of(tables, &unreverted)? }));
+        return Ok(Next::wait(WaitReason::Connection {
+            targets: TargetSample::of(tables, &unreverted)?,
+        }));
     }
     Ok(Next::wait(WaitReason::Restoration { targets: TargetSample::of(tables, &on_the_way)? }))
 }
@@ -54,9 +63,13 @@ fn record_elapsed(rollout: &Rollout, seen: &Conditions) -> Next {
     Next::act(rollout.watched_for(seen.elapsed))
 }
 
-/// The `lost` targets that are not reverted while they are lost. In place they would all stop at once when they return: they follow the
-/// stable release in steps.
-fn postponed<T: ReadTables>(tables: &T, rollout: &Rollout, lost: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
+/// The `lost` targets that are not reverted while they are lost. In place they would all stop at
+/// once when they return: they follow the stable release in steps.
+fn postponed<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    lost: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
     if !is_stepwise(rollout) {
         return Ok(RoaringBitmap::new());
     }

@@ -1,5 +1,5 @@
-//! Bounds how often the leader decides on a rollout that waits while its targets report: each decision reads a few records for each chunk
-//! of them.
+//! Bounds how often the leader decides on a rollout that waits while its targets report: each
+//! decision reads a few records for each chunk of them.
 
 use crate::{
     fleet::chunk::chunk_numbers,
@@ -7,7 +7,8 @@ use crate::{
     units::Millis,
 };
 
-/// Least time between two decisions for each chunk that has targets of the rollout, so that it costs the same a second however many they are.
+/// Least time between two decisions for each chunk that has targets of the rollout, so that it
+/// costs the same a second however many they are.
 const PER_CHUNK: Millis = Millis(20);
 
 /// The longest time between two decisions.
@@ -22,34 +23,50 @@ pub struct Cooldown {
 }
 
 impl Cooldown {
-    /// Begins at `now`, when `rollout` was found to wait, by time alone for `wait` at most. Without a plan it is over at once: there are no
-    /// targets to read.
+    /// Begins at `now`, when `rollout` was found to wait, by time alone for `wait` at most. Without
+    /// a plan it is over at once: there are no targets to read.
     pub fn new(rollout: &Rollout, now: Millis, wait: Option<Millis>) -> Self {
         let chunks = chunk_numbers(&rollout.plan.targets()).count() as u64;
-        let length = Millis(chunks * PER_CHUNK.0).min(COOLDOWN_MAX).min(wait.unwrap_or(COOLDOWN_MAX));
+        let length =
+            Millis(chunks * PER_CHUNK.0).min(COOLDOWN_MAX).min(wait.unwrap_or(COOLDOWN_MAX));
         Self { decided_on: rollout.head.clone(), until: Millis(now.0 + length.0) }
     }
 
-    /// Time for which `rollout` need not be decided on, at `now` by the same clock. None where a decision is due.
+    /// Time for which `rollout` need not be decided on, at `now` by the same clock. None where a
+    /// decision is due.
     pub fn left(&self, rollout: &RolloutHead, now: Millis) -> Option<Millis> {
         let left = self.until.0.checked_sub(now.0).filter(|left| *left > 0)?;
         (!is_urgent(&self.decided_on, rollout)).then_some(Millis(left))
     }
 }
 
-/// Whether `now` differs from `before` by more than targets that became healthy or ceased to be: somebody changed the rollout, more targets
-/// failed, or the last one that was waited for has answered.
+/// Whether `now` differs from `before` by more than targets that became healthy or ceased to be:
+/// somebody changed the rollout, more targets failed, or the last one that was waited for has
+/// answered.
 fn is_urgent(before: &RolloutHead, now: &RolloutHead) -> bool {
     let RolloutCounts { healthy, failed, restored, .. } = now.counts;
-    let counts = RolloutCounts { healthy, restored, failed: failed.min(before.counts.failed), ..before.counts };
-    let with_progress =
-        RolloutHead { counts, unsettled_chunks: now.unsettled_chunks.clone(), revision: now.revision, ..before.clone() };
+    let counts = RolloutCounts {
+        healthy,
+        restored,
+        failed: failed.min(before.counts.failed),
+        ..before.counts
+    };
+    let with_progress = RolloutHead {
+        counts,
+        unsettled_chunks: now.unsettled_chunks.clone(),
+        revision: now.revision,
+        ..before.clone()
+    };
     with_progress != *now || have_answered(&now.counts) && !have_answered(&before.counts)
 }
 
 /// Whether no target is left that has not reported on what it was assigned last.
 fn have_answered(counts: &RolloutCounts) -> bool {
-    if counts.reverted > 0 { counts.restored >= counts.reverted } else { counts.healthy + counts.failed >= counts.changed }
+    if counts.reverted > 0 {
+        counts.restored >= counts.reverted
+    } else {
+        counts.healthy + counts.failed >= counts.changed
+    }
 }
 
 #[cfg(test)]
@@ -65,13 +82,18 @@ mod tests {
         rollout::Purpose,
     };
 
-    /// A rollout that waits for the four targets of its only wave, with its cooldown from 100 ms on.
+    /// A rollout that waits for the four targets of its only wave, with its cooldown from 100 ms
+    /// on.
     fn waiting() -> (World, crate::ids::RolloutId, Cooldown) {
         waiting_in_chunks_of(4)
     }
 
     fn waiting_in_chunks_of(chunk_targets: u32) -> (World, crate::ids::RolloutId, Cooldown) {
-        let (mut world, file) = World::with_sparse_fleet(4, chunk_targets, &FILE.replace(r#"[1, "50%", "100%"]"#, r#"["100%"]"#));
+        let (mut world, file) = World::with_sparse_fleet(
+            4,
+            chunk_targets,
+            &FILE.replace(r#"[1, "50%", "100%"]"#, r#"["100%"]"#),
+        );
         world.deployed(1, &file);
         let release = world.release(2, &file);
         let id = world.start(&release, Purpose::Deploy).unwrap();
@@ -110,7 +132,10 @@ mod tests {
         failed.report(0, Some(&release), Progress::Failed, true);
         assert_eq!(cooldown.left(&failed.rollout(id), Millis(100)), None);
         let why = Some("no".to_owned());
-        for action in [RolloutAction::Abort { rollout: id, why: why.clone() }, RolloutAction::Pause { rollout: id, why }] {
+        for action in [
+            RolloutAction::Abort { rollout: id, why: why.clone() },
+            RolloutAction::Pause { rollout: id, why },
+        ] {
             let mut world = world.clone();
             world.ok(action);
             assert_eq!(cooldown.left(&world.rollout(id), Millis(100)), None);
@@ -127,8 +152,16 @@ mod tests {
         };
         let lengths = [0, 1024, 5000, 1 << 20].map(|total| of((0..total).collect(), None));
         assert_eq!(lengths, [None, Some(Millis(20)), Some(Millis(100)), Some(Millis(1000))]);
-        assert_eq!(of([0, 1024, 5000].into(), None), Some(Millis(60)), "few targets in many chunks take as many reads");
-        assert_eq!(of((0..5000).collect(), Some(Millis(30))), Some(Millis(30)), "a bake ends in time");
+        assert_eq!(
+            of([0, 1024, 5000].into(), None),
+            Some(Millis(60)),
+            "few targets in many chunks take as many reads"
+        );
+        assert_eq!(
+            of((0..5000).collect(), Some(Millis(30))),
+            Some(Millis(30)),
+            "a bake ends in time"
+        );
     }
 
     #[test]

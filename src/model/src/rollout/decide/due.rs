@@ -1,5 +1,6 @@
-//! Names the next moment at which the decision on a rollout changes although no record does: time ends bakes and deadlines. The leader's
-//! actor sleeps until then, or until a change that [`super::ChangedInputs`] finds.
+//! Names the next moment at which the decision on a rollout changes although no record does: time
+//! ends bakes and deadlines. The leader's actor sleeps until then, or until a change that
+//! [`super::ChangedInputs`] finds.
 
 use super::{Conditions, Next, next};
 use crate::{
@@ -8,8 +9,8 @@ use crate::{
     units::Millis,
 };
 
-/// The [`Conditions::elapsed`] at which [`next`] has another action, or waits for something else, than `present`, which it decided by
-/// `seen`. None where only a change of records ends the wait.
+/// The [`Conditions::elapsed`] at which [`next`] has another action, or waits for something else,
+/// than `present`, which it decided by `seen`. None where only a change of records ends the wait.
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
@@ -19,7 +20,9 @@ pub fn next_due<T: ReadTables>(
     seen: &Conditions,
     present: &Next,
 ) -> Result<Option<Millis>, TablesError> {
-    let Some(elapsed) = end_of_stage(rollout).filter(|end| *end > seen.elapsed) else { return Ok(None) };
+    let Some(elapsed) = end_of_stage(rollout).filter(|end| *end > seen.elapsed) else {
+        return Ok(None);
+    };
     let then = next(tables, rollout, &Conditions { elapsed, ..seen.clone() })?;
     Ok((!then.is_like(present)).then_some(elapsed))
 }

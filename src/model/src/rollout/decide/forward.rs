@@ -8,7 +8,8 @@ use crate::{
     fleet::{cordoned_of, members, port_leases},
     release::{Release, release_key},
     rollout::{
-        Evidence, FailureCause, Gate, Purpose, Rollout, TargetSample, Verdict, WaitReason, WaveTally,
+        Evidence, FailureCause, Gate, Purpose, Rollout, TargetSample, Verdict, WaitReason,
+        WaveTally,
         availability::{at_risk, is_stepwise, max_unavailable, returned},
         plan::{BatchInput, next_batch},
         reason::bounded,
@@ -21,17 +22,25 @@ use crate::{
 /// The present wave with its deadline applied.
 struct Wave {
     tally: WaveTally,
-    /// Targets that are changed, and neither healthy nor failed nor overdue, and past which nobody has promoted the rollout.
+    /// Targets that are changed, and neither healthy nor failed nor overdue, and past which nobody
+    /// has promoted the rollout.
     pending: RoaringBitmap,
     /// Whether the batch's deadline is over.
     is_late: bool,
 }
 
-pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions) -> Result<Next, TablesError> {
+pub(super) fn next<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    seen: &Conditions,
+) -> Result<Next, TablesError> {
     let wave = wave(rollout, &members(tables, &rollout.environment)?, seen);
-    // A rollback is judged once all of its targets have had their time, since there is no earlier release to go back to.
+    // A rollback is judged once all of its targets have had their time, since there is no earlier
+    // release to go back to.
     let settled = &(&wave.tally.healthy | &wave.tally.failed) | &seen.lost;
-    let is_settled = rollout.purpose == Purpose::Deploy || wave.is_late || wave.tally.targets.is_subset(&settled);
+    let is_settled = rollout.purpose == Purpose::Deploy
+        || wave.is_late
+        || wave.tally.targets.is_subset(&settled);
     if is_settled && wave.tally.has_too_many_failures() {
         return too_many_failures(tables, rollout, &wave);
     }
@@ -40,23 +49,44 @@ pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditio
     let is_baking = seen.elapsed < rollout.step_duration();
     if let Some(next) = of_tasks.filter(|next| next.action.is_some() || !is_baking) {
         let passes_after = rollout.gate == Gate::After
-            && matches!(next.action, Some(RolloutAction::RecordVerdict { verdict: Verdict::Pass, .. }));
-        return Ok(if passes_after { missing_data(tables, rollout, seen, &wave)?.unwrap_or(next) } else { next });
+            && matches!(
+                next.action,
+                Some(RolloutAction::RecordVerdict { verdict: Verdict::Pass, .. })
+            );
+        return Ok(if passes_after {
+            missing_data(tables, rollout, seen, &wave)?.unwrap_or(next)
+        } else {
+            next
+        });
     }
-    if let Some((region, targets)) = unhealthy_region(tables, rollout, &wave.tally.members, &seen.connected)? {
-        return Ok(Next::wait(WaitReason::RegionUnhealthy { region, targets: TargetSample::of(tables, &targets)? }));
+    if let Some((region, targets)) =
+        unhealthy_region(tables, rollout, &wave.tally.members, &seen.connected)?
+    {
+        return Ok(Next::wait(WaitReason::RegionUnhealthy {
+            region,
+            targets: TargetSample::of(tables, &targets)?,
+        }));
     }
     match rollout.gate {
         Gate::Convergence => converge(tables, rollout, seen, &wave),
-        _ if is_baking => Ok(Next::wait(WaitReason::Bake { elapsed: whole_secs(seen.elapsed), duration: rollout.settings.bake })),
-        _ if !rollout.pending.is_empty() => Ok(Next::wait(WaitReason::Checks { gates: rollout.pending.clone() })),
+        _ if is_baking => Ok(Next::wait(WaitReason::Bake {
+            elapsed: whole_secs(seen.elapsed),
+            duration: rollout.settings.bake,
+        })),
+        _ if !rollout.pending.is_empty() => {
+            Ok(Next::wait(WaitReason::Checks { gates: rollout.pending.clone() }))
+        }
         _ => {
             if let Some(next) = missing_data(tables, rollout, seen, &wave)? {
                 return Ok(next);
             }
             let changed = &rollout.sets.changed & &wave.tally.members;
             let healthy = &(&rollout.sets.healthy & &changed) & &seen.connected;
-            let evidence = Evidence::Baked { healthy: healthy.len(), changed: changed.len(), duration: rollout.step_duration() };
+            let evidence = Evidence::Baked {
+                healthy: healthy.len(),
+                changed: changed.len(),
+                duration: rollout.step_duration(),
+            };
             Ok(verdict(rollout, Verdict::Pass, evidence))
         }
     }
@@ -64,7 +94,8 @@ pub(super) fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditio
 
 fn wave(rollout: &Rollout, members: &RoaringBitmap, seen: &Conditions) -> Wave {
     let tally = WaveTally::new(rollout, members);
-    let is_late = seen.elapsed > rollout.settings.batch_deadline && rollout.gate == Gate::Convergence;
+    let is_late =
+        seen.elapsed > rollout.settings.batch_deadline && rollout.gate == Gate::Convergence;
     let mut pending = &(&tally.changed - &rollout.sets.healthy) - &rollout.sets.failed;
     pending -= &rollout.sets.accepted;
     if rollout.purpose == Purpose::Rollback {
@@ -72,12 +103,18 @@ fn wave(rollout: &Rollout, members: &RoaringBitmap, seen: &Conditions) -> Wave {
         pending -= &seen.lost;
     }
     // A target that has just disconnected is waited for. It is overdue once it is lost.
-    let overdue = if is_late { &pending & &(&seen.connected | &seen.lost) } else { RoaringBitmap::new() };
+    let overdue =
+        if is_late { &pending & &(&seen.connected | &seen.lost) } else { RoaringBitmap::new() };
     let tally = tally.with_overdue(rollout, overdue);
     Wave { pending: pending - &tally.failed, tally, is_late }
 }
 
-fn converge<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions, wave: &Wave) -> Result<Next, TablesError> {
+fn converge<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    seen: &Conditions,
+    wave: &Wave,
+) -> Result<Next, TablesError> {
     let sets = &rollout.sets;
     let unchanged = wave.tally.unchanged();
     let mut changeable = &unchanged & &seen.connected;
@@ -91,21 +128,29 @@ fn converge<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions, wav
     batch -= &without_ports;
     let left_out = (left_out | without_ports) - &sets.left_out;
     if !batch.is_empty() || !left_out.is_empty() {
-        return Ok(Next::act(RolloutAction::AssignTargets { rollout: rollout.id, targets: batch, left_out }));
+        return Ok(Next::act(RolloutAction::AssignTargets {
+            rollout: rollout.id,
+            targets: batch,
+            left_out,
+        }));
     }
     if !wave.pending.is_empty() {
         let targets = TargetSample::of(tables, &wave.pending)?;
         if wave.is_late {
             return Ok(Next::wait(WaitReason::Reconnection { targets }));
         }
-        let remaining = whole_secs(Millis(rollout.settings.batch_deadline.0.saturating_sub(seen.elapsed.0)));
+        let remaining =
+            whole_secs(Millis(rollout.settings.batch_deadline.0.saturating_sub(seen.elapsed.0)));
         return Ok(Next::wait(WaitReason::Convergence { targets, remaining }));
     }
     if !changeable.is_empty() {
         let targets = TargetSample::of(tables, &changeable)?;
         if wave.is_late {
             // No target is pending and the budget is spent: waiting longer changes nothing.
-            let unavailable = TargetSample::of(tables, &at_risk(rollout, &wave.tally.members, &RoaringBitmap::new()))?;
+            let unavailable = TargetSample::of(
+                tables,
+                &at_risk(rollout, &wave.tally.members, &RoaringBitmap::new()),
+            )?;
             let evidence = Evidence::UnavailabilityExhausted { unchanged: targets, unavailable };
             return Ok(verdict(rollout, Verdict::Fail, evidence));
         }
@@ -113,7 +158,9 @@ fn converge<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions, wav
     }
     let undecided = &(&unchanged - &sets.left_out) - &seen.lost;
     if !undecided.is_empty() {
-        return Ok(Next::wait(WaitReason::Connection { targets: TargetSample::of(tables, &undecided)? }));
+        return Ok(Next::wait(WaitReason::Connection {
+            targets: TargetSample::of(tables, &undecided)?,
+        }));
     }
     // A rollback gets here with failures where it left targets out, which never settle.
     if wave.tally.has_too_many_failures() {
@@ -133,8 +180,9 @@ fn converge<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions, wav
     Ok(verdict(rollout, Verdict::Pass, evidence))
 }
 
-/// Checks that a wave which would pass has healthy, connected targets, since missing data never passes a gate. Returns what to do
-/// instead, or none where it may pass. A rollback always may: its release was judged before.
+/// Checks that a wave which would pass has healthy, connected targets, since missing data never
+/// passes a gate. Returns what to do instead, or none where it may pass. A rollback always may: its
+/// release was judged before.
 fn missing_data<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
@@ -155,7 +203,9 @@ fn missing_data<T: ReadTables>(
         if silent.is_empty() || (&tally.counted | &silent).len() <= tally.max_failures {
             return Ok(None);
         }
-        return Ok(Some(Next::wait(WaitReason::HealthyTargetsLost { targets: TargetSample::of(tables, &silent)? })));
+        return Ok(Some(Next::wait(WaitReason::HealthyTargetsLost {
+            targets: TargetSample::of(tables, &silent)?,
+        })));
     }
     let judged = &tally.judged - &rollout.sets.accepted;
     if !judged.is_empty() && judged.is_subset(&tally.failed) {
@@ -166,20 +216,26 @@ fn missing_data<T: ReadTables>(
     let reason = match (tally.targets.is_empty(), tally.changed.is_empty()) {
         // The waves before it were judged, and there is nothing left of this one.
         (true, _) if rollout.wave > 0 => return Ok(None),
-        // No target of this wave can be changed, and those of earlier waves are healthy: a host that is off for a week does not hold up the
-        // others.
-        (false, true) if rollout.wave > 0 && !rollout.sets.healthy.is_disjoint(&seen.connected) => return Ok(None),
+        // No target of this wave can be changed, and those of earlier waves are healthy: a host
+        // that is off for a week does not hold up the others.
+        (false, true) if rollout.wave > 0 && !rollout.sets.healthy.is_disjoint(&seen.connected) => {
+            return Ok(None);
+        }
         (true, _) => WaitReason::NoTargetsLeft { wave: number },
         (false, true) => WaitReason::NoTargetsConnected { wave: number },
         (false, false) if !tally.healthy.is_empty() => {
             WaitReason::HealthyTargetsLost { targets: TargetSample::of(tables, &tally.healthy)? }
         }
-        (false, false) => WaitReason::NoTargetsHealthy { wave: number, targets: TargetSample::of(tables, &tally.changed)? },
+        (false, false) => WaitReason::NoTargetsHealthy {
+            wave: number,
+            targets: TargetSample::of(tables, &tally.changed)?,
+        },
     };
     Ok(Some(Next::wait(reason)))
 }
 
-/// Chooses the next batch of `changeable`. Targets that left the environment do not count as unavailable.
+/// Chooses the next batch of `changeable`. Targets that left the environment do not count as
+/// unavailable.
 fn batch<T: ReadTables>(
     tables: &T,
     rollout: &Rollout,
@@ -187,26 +243,40 @@ fn batch<T: ReadTables>(
     changeable: &RoaringBitmap,
 ) -> Result<RoaringBitmap, TablesError> {
     if !is_stepwise(rollout) {
-        // The old instances serve until the new ones do, so that changing the whole wave costs no availability.
+        // The old instances serve until the new ones do, so that changing the whole wave costs no
+        // availability.
         return Ok(changeable.clone());
     }
     Ok(next_batch(&BatchInput {
         left: changeable,
         down: &serving_nothing(tables, rollout, changeable)?,
-        at_risk: &(at_risk(rollout, members, &RoaringBitmap::new()) | returned(tables, rollout, members)?),
+        at_risk: &(at_risk(rollout, members, &RoaringBitmap::new())
+            | returned(tables, rollout, members)?),
         zones: &rollout.plan.zones,
         max_unavailable: max_unavailable(rollout),
         spread_zone: rollout.plan.spread_zone,
     }))
 }
 
-/// Those of `targets` that cannot run the release, since others were leased their last ports after it was planned.
-fn without_ports<T: ReadTables>(tables: &T, rollout: &Rollout, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
-    let release: Option<Release> = if targets.is_empty() { None } else { tables.get(&release_key(&rollout.release))? };
-    release.map_or(Ok(RoaringBitmap::new()), |release| port_leases::without_ports(tables, targets, &release))
+/// Those of `targets` that cannot run the release, since others were leased their last ports after
+/// it was planned.
+fn without_ports<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    targets: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
+    let release: Option<Release> =
+        if targets.is_empty() { None } else { tables.get(&release_key(&rollout.release))? };
+    release.map_or(Ok(RoaringBitmap::new()), |release| {
+        port_leases::without_ports(tables, targets, &release)
+    })
 }
 
-fn too_many_failures<T: ReadTables>(tables: &T, rollout: &Rollout, wave: &Wave) -> Result<Next, TablesError> {
+fn too_many_failures<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    wave: &Wave,
+) -> Result<Next, TablesError> {
     let failed = TargetSample::of(tables, &wave.tally.counted)?;
     let (max_failures, cause) = (wave.tally.max_failures, cause(rollout, wave));
     Ok(verdict(rollout, Verdict::Fail, Evidence::TooManyFailures { failed, max_failures, cause }))
@@ -218,10 +288,15 @@ fn verdict(rollout: &Rollout, verdict: Verdict, evidence: Evidence) -> Next {
 
 /// The cause of the first failure that counts against the wave.
 fn cause(rollout: &Rollout, wave: &Wave) -> Option<FailureCause> {
-    let reported = rollout.failures.iter().find(|kept| !kept.reverting && wave.tally.counted.contains(kept.target));
+    let reported = rollout
+        .failures
+        .iter()
+        .find(|kept| !kept.reverting && wave.tally.counted.contains(kept.target));
     match reported {
         Some(failed) => Some(FailureCause::Reported(bounded(&failed.failure.reason))),
-        None if !wave.tally.overdue.is_empty() => Some(FailureCause::Deadline(rollout.settings.batch_deadline)),
+        None if !wave.tally.overdue.is_empty() => {
+            Some(FailureCause::Deadline(rollout.settings.batch_deadline))
+        }
         None => None,
     }
 }

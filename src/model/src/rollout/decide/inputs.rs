@@ -1,4 +1,5 @@
-//! Finds the open rollouts whose next step a change may change. Knows nothing of time: see [`super::next_due`].
+//! Finds the open rollouts whose next step a change may change. Knows nothing of time: see
+//! [`super::next_due`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,8 @@ use crate::{
 pub struct RolloutInputs {
     pub pipeline: PipelineName,
     pub environment: EnvironmentName,
-    /// Planned for one of its waves, or assigned another release than the stable one before it. None before it is planned.
+    /// Planned for one of its waves, or assigned another release than the stable one before it.
+    /// None before it is planned.
     pub targets: RoaringBitmap,
 }
 
@@ -32,7 +34,10 @@ impl RolloutInputs {
     ///
     /// # Errors
     /// [`TablesError`] when state cannot be read.
-    pub fn from_tables<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Self, TablesError> {
+    pub fn from_tables<T: ReadTables>(
+        tables: &T,
+        rollout: &RolloutHead,
+    ) -> Result<Self, TablesError> {
         let mut inputs = Self::new(rollout);
         let plan = Scan::prefix(key(rollout.id.0));
         tables.for_each(plan, |plan: RolloutPlanTargets| inputs.targets |= plan.targets())?;
@@ -52,8 +57,8 @@ pub struct ChangedInputs {
 }
 
 impl ChangedInputs {
-    /// Collects what `changes` are about. `moved` are the targets that connected, disconnected or were declared lost with them: a chunk of
-    /// presence does not tell.
+    /// Collects what `changes` are about. `moved` are the targets that connected, disconnected or
+    /// were declared lost with them: a chunk of presence does not tell.
     pub fn of<'c>(changes: impl IntoIterator<Item = &'c Change>, moved: RoaringBitmap) -> Self {
         let mut changed = Self { targets: moved, ..Self::default() };
         changes.into_iter().for_each(|change| changed.add(change));
@@ -66,7 +71,10 @@ impl ChangedInputs {
                 self.rollouts.insert(head.id);
             }
             Change::Deployment(record) => {
-                self.deployments.entry(record.environment.clone()).or_default().insert(record.pipeline.clone());
+                self.deployments
+                    .entry(record.environment.clone())
+                    .or_default()
+                    .insert(record.pipeline.clone());
             }
             Change::Environment(environment) => {
                 self.environments.insert(environment.name.clone());
@@ -89,8 +97,12 @@ impl ChangedInputs {
 
     fn add_removed(&mut self, table: Table, key: &[KeyPart]) {
         match (table, key) {
-            (Table::EnvironmentMembers, [KeyPart::Text(environment), _]) => self.environments.extend(environment.parse().ok()),
-            (Table::PortLeases, [KeyPart::Number(chunk), ..]) => self.targets |= targets_of(*chunk as u32),
+            (Table::EnvironmentMembers, [KeyPart::Text(environment), _]) => {
+                self.environments.extend(environment.parse().ok())
+            }
+            (Table::PortLeases, [KeyPart::Number(chunk), ..]) => {
+                self.targets |= targets_of(*chunk as u32)
+            }
             (Table::Targets, [KeyPart::Number(target)]) => {
                 self.targets.insert(*target as u32);
             }
@@ -103,7 +115,13 @@ impl ChangedInputs {
         self.rollouts.contains(&id)
             || self.environments.contains(&inputs.environment)
             || !self.targets.is_disjoint(&inputs.targets)
-            || self.reports.get(&inputs.pipeline).is_some_and(|reported| !reported.is_disjoint(&inputs.targets))
-            || self.deployments.get(&inputs.environment).is_some_and(|pipelines| pipelines.contains(&inputs.pipeline))
+            || self
+                .reports
+                .get(&inputs.pipeline)
+                .is_some_and(|reported| !reported.is_disjoint(&inputs.targets))
+            || self
+                .deployments
+                .get(&inputs.environment)
+                .is_some_and(|pipelines| pipelines.contains(&inputs.pipeline))
     }
 }

@@ -1,4 +1,5 @@
-//! Decides the next step of a rollout, and names what it waits for. The leader's actor proposes the step and asks again.
+//! Decides the next step of a rollout, and names what it waits for. The leader's actor proposes the
+//! step and asks again.
 
 mod backward;
 mod cooldown;
@@ -26,7 +27,8 @@ use crate::{
     rejection::RuleError,
     release::{Release, release_key},
     rollout::{
-        BlockReason, Deployment, Purpose, Rollout, RolloutHead, RolloutState, WaitReason, deployment_key,
+        BlockReason, Deployment, Purpose, Rollout, RolloutHead, RolloutState, WaitReason,
+        deployment_key,
         planning::{blocked, planned},
     },
     tables::{ReadTables, TablesError, key},
@@ -47,16 +49,22 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    /// Reads the observations from state. `elapsed` is of the leader's [`super::StageClock`], or the rollout's own on other servers.
+    /// Reads the observations from state. `elapsed` is of the leader's [`super::StageClock`], or
+    /// the rollout's own on other servers.
     ///
     /// # Errors
     /// [`TablesError`] when state cannot be read.
-    pub fn from_state<T: ReadTables>(tables: &T, rollout: &Rollout, elapsed: Millis) -> Result<Self, TablesError> {
+    pub fn from_state<T: ReadTables>(
+        tables: &T,
+        rollout: &Rollout,
+        elapsed: Millis,
+    ) -> Result<Self, TablesError> {
         let lost = lost_of(tables, &members(tables, &rollout.environment)?)?;
         Self::with_presence(tables, rollout, (connected(tables)?, lost), elapsed)
     }
 
-    /// The same where the targets that are connected, and those that are lost, are known without reading state.
+    /// The same where the targets that are connected, and those that are lost, are known without
+    /// reading state.
     ///
     /// # Errors
     /// [`TablesError`] when state cannot be read.
@@ -66,14 +74,21 @@ impl Conditions {
         (connected, lost): (RoaringBitmap, RoaringBitmap),
         elapsed: Millis,
     ) -> Result<Self, TablesError> {
-        let blocked = if rollout.state == RolloutState::Blocked { blocks(tables, rollout)? } else { None };
+        let blocked =
+            if rollout.state == RolloutState::Blocked { blocks(tables, rollout)? } else { None };
         Ok(Self { connected, lost, elapsed, blocked })
     }
 }
 
-fn blocks<T: ReadTables>(tables: &T, rollout: &Rollout) -> Result<Option<BlockReason>, TablesError> {
-    let Some(environment) = tables.get::<Environment>(&key(rollout.environment.as_str()))? else { return Ok(None) };
-    let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+fn blocks<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+) -> Result<Option<BlockReason>, TablesError> {
+    let Some(environment) = tables.get::<Environment>(&key(rollout.environment.as_str()))? else {
+        return Ok(None);
+    };
+    let deployment: Option<Deployment> =
+        tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
     Ok(blocked(&environment, deployment.as_ref(), rollout, time_for(tables, &environment)?))
 }
 
@@ -95,10 +110,12 @@ impl Next {
         Self { action: Some(action), waits_for: Some(WaitReason::NextStep) }
     }
 
-    /// Whether both have the same action and wait for the same kind of thing. Times and names in the reason may differ.
+    /// Whether both have the same action and wait for the same kind of thing. Times and names in
+    /// the reason may differ.
     pub fn is_like(&self, other: &Self) -> bool {
         self.action == other.action
-            && self.waits_for.as_ref().map(WaitReason::code) == other.waits_for.as_ref().map(WaitReason::code)
+            && self.waits_for.as_ref().map(WaitReason::code)
+                == other.waits_for.as_ref().map(WaitReason::code)
     }
 }
 
@@ -106,37 +123,54 @@ impl Next {
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
-pub fn next<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions) -> Result<Next, TablesError> {
+pub fn next<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    seen: &Conditions,
+) -> Result<Next, TablesError> {
     match rollout.state {
         RolloutState::Blocked => Ok(match &seen.blocked {
             Some(blocked) => Next::wait(WaitReason::Blocked(blocked.clone())),
-            // Planning takes a while for a large fleet, so it is left to the leader's actor, by [`start_or_reject`].
+            // Planning takes a while for a large fleet, so it is left to the leader's actor, by
+            // [`start_or_reject`].
             None => Next::wait(WaitReason::Blocked(BlockReason::Planning)),
         }),
         state if state.is_end() => Ok(Next { action: None, waits_for: None }),
         RolloutState::RollingBack => backward::next(tables, rollout, seen),
         _ => match &rollout.paused {
-            Some(pause) => Ok(Next::wait(WaitReason::Paused { by: pause.by.clone(), reason: pause.reason.clone() })),
+            Some(pause) => Ok(Next::wait(WaitReason::Paused {
+                by: pause.by.clone(),
+                reason: pause.reason.clone(),
+            })),
             None => going_forward(tables, rollout, seen),
         },
     }
 }
 
-fn going_forward<T: ReadTables>(tables: &T, rollout: &Rollout, seen: &Conditions) -> Result<Next, TablesError> {
-    let deployment: Option<Deployment> = tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
+fn going_forward<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    seen: &Conditions,
+) -> Result<Next, TablesError> {
+    let deployment: Option<Deployment> =
+        tables.get(&deployment_key(&rollout.environment, &rollout.pipeline))?;
     match deployment {
-        Some(Deployment { rollback: Some(rollback), .. }) => Ok(Next::wait(WaitReason::Rollback(rollback))),
+        Some(Deployment { rollback: Some(rollback), .. }) => {
+            Ok(Next::wait(WaitReason::Rollback(rollback)))
+        }
         // A rollback took the traffic, and then did not start.
-        Some(Deployment { split: Some(split), .. }) if split.rollout == rollout.id && split.trial().is_none() => {
+        Some(Deployment { split: Some(split), .. })
+            if split.rollout == rollout.id && split.trial().is_none() =>
+        {
             Ok(Next::act(RolloutAction::BeginRound { rollout: rollout.id, after: split.rounds }))
         }
         _ => forward::next(tables, rollout, seen),
     }
 }
 
-/// Whether planning waits for members that are neither connected nor lost. A leader that has led for less than [`TARGET_GRACE`] does not
-/// know them yet: their agents are returning, and a plan without them would take its first targets from the fastest. A rollback never
-/// waits.
+/// Whether planning waits for members that are neither connected nor lost. A leader that has led
+/// for less than [`TARGET_GRACE`] does not know them yet: their agents are returning, and a plan
+/// without them would take its first targets from the fastest. A rollback never waits.
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
@@ -152,39 +186,63 @@ pub fn awaits_members<T: ReadTables>(
     Ok(!members(tables, &rollout.environment)?.is_subset(&(&seen.connected | &seen.lost)))
 }
 
-/// Plans a rollout that nothing else blocks, and returns the action that begins it, or refuses it where no plan can be made. Takes a
-/// quarter of a second for 50,000 targets. `secret` is random, and becomes that of the split.
+/// Plans a rollout that nothing else blocks, and returns the action that begins it, or refuses it
+/// where no plan can be made. Takes a quarter of a second for 50,000 targets. `secret` is random,
+/// and becomes that of the split.
 ///
 /// # Errors
 /// [`TablesError`] when state cannot be read.
-pub fn start_or_reject<T: ReadTables>(tables: &T, rollout: &RolloutHead, secret: Digest) -> Result<RolloutAction, TablesError> {
+pub fn start_or_reject<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+    secret: Digest,
+) -> Result<RolloutAction, TablesError> {
     let id = rollout.id;
     match planned(tables, &rollout.environment, &rollout.release, rollout.purpose) {
-        Ok(planned) => Ok(RolloutAction::Start { rollout: id, plan: Box::new(planned.plan), basis: planned.basis, secret }),
-        Err(RuleError::Rejected(rejection)) => Ok(RolloutAction::Reject { rollout: id, rejection: Box::new(rejection) }),
-        Err(RuleError::Tables(error)) => Err(error),
-    }
-}
-
-/// The action for a rollout that waits for its release to be healthy in another environment: it is at `now`, or it never will be.
-///
-/// # Errors
-/// [`TablesError`] when state cannot be read.
-pub fn promotion_step<T: ReadTables>(tables: &T, rollout: &RolloutHead, now: Timestamp) -> Result<Option<Action>, TablesError> {
-    let environment: Option<Environment> = tables.get(&key(rollout.environment.as_str()))?;
-    let Some((environment, release)) = environment.zip(tables.get::<Release>(&release_key(&rollout.release))?) else {
-        return Ok(None);
-    };
-    match promotion_left(tables, &environment, &release, now) {
-        Ok(left) => Ok((left == Some(Millis(0))).then(|| ProtectionAction::RecordPromotion { rollout: rollout.id }.into())),
+        Ok(planned) => Ok(RolloutAction::Start {
+            rollout: id,
+            plan: Box::new(planned.plan),
+            basis: planned.basis,
+            secret,
+        }),
         Err(RuleError::Rejected(rejection)) => {
-            Ok(Some(RolloutAction::Reject { rollout: rollout.id, rejection: Box::new(rejection) }.into()))
+            Ok(RolloutAction::Reject { rollout: id, rejection: Box::new(rejection) })
         }
         Err(RuleError::Tables(error)) => Err(error),
     }
 }
 
+/// The action for a rollout that waits for its release to be healthy in another environment: it is
+/// at `now`, or it never will be.
+///
+/// # Errors
+/// [`TablesError`] when state cannot be read.
+pub fn promotion_step<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+    now: Timestamp,
+) -> Result<Option<Action>, TablesError> {
+    let environment: Option<Environment> = tables.get(&key(rollout.environment.as_str()))?;
+    let Some((environment, release)) =
+        environment.zip(tables.get::<Release>(&release_key(&rollout.release))?)
+    else {
+        return Ok(None);
+    };
+    match promotion_left(tables, &environment, &release, now) {
+        Ok(left) => Ok((left == Some(Millis(0)))
+            .then(|| ProtectionAction::RecordPromotion { rollout: rollout.id }.into())),
+        Err(RuleError::Rejected(rejection)) => Ok(Some(
+            RolloutAction::Reject { rollout: rollout.id, rejection: Box::new(rejection) }.into(),
+        )),
+        Err(RuleError::Tables(error)) => Err(error),
+    }
+}
+
 /// Those of `targets` that do not serve, by their last reports.
-fn serving_nothing<T: ReadTables>(tables: &T, rollout: &Rollout, targets: &RoaringBitmap) -> Result<RoaringBitmap, TablesError> {
+fn serving_nothing<T: ReadTables>(
+    tables: &T,
+    rollout: &Rollout,
+    targets: &RoaringBitmap,
+) -> Result<RoaringBitmap, TablesError> {
     Ok(targets - ObservedSets::of(tables, &rollout.pipeline, targets)?.serving)
 }

@@ -9,12 +9,18 @@ use crate::{
     task::{TaskRun, TaskState, decide::earlier_migration},
 };
 
-/// The verdict of a task of the present step that has ended, else the wait for one that has not. None where the step has no task left.
-pub(super) fn next<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<Option<Next>, TablesError> {
+/// The verdict of a task of the present step that has ended, else the wait for one that has not.
+/// None where the step has no task left.
+pub(super) fn next<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+) -> Result<Option<Next>, TablesError> {
     let mut waiting = None;
-    for gate in rollout.pending.iter().copied().chain([rollout.gate]).filter(|gate| gate.is_task()) {
+    for gate in rollout.pending.iter().copied().chain([rollout.gate]).filter(|gate| gate.is_task())
+    {
         let id = rollout.tasks.iter().find(|(of, _)| *of == gate).map(|(_, id)| *id);
-        let Some(run) = id.map(|id| tables.get::<TaskRun>(&key(id.0))).transpose()?.flatten() else {
+        let Some(run) = id.map(|id| tables.get::<TaskRun>(&key(id.0))).transpose()?.flatten()
+        else {
             let evidence = Evidence::Task { run: None, name: gate.name().to_owned(), exit: None };
             return Ok(Some(Next::act(rollout.verdict_of(gate, Verdict::Pass, evidence))));
         };
@@ -22,7 +28,11 @@ pub(super) fn next<T: ReadTables>(tables: &T, rollout: &RolloutHead) -> Result<O
             waiting = waiting.or(Some(Next::wait(wait_for(tables, run)?)));
             continue;
         }
-        let verdict = if run.state == TaskState::Succeeded { Verdict::Pass } else { failure_of(tables, rollout, gate)? };
+        let verdict = if run.state == TaskState::Succeeded {
+            Verdict::Pass
+        } else {
+            failure_of(tables, rollout, gate)?
+        };
         let evidence = Evidence::Task { run: Some(run.id), name: run.name, exit: run.exit };
         return Ok(Some(Next::act(rollout.verdict_of(gate, verdict, evidence))));
     }
@@ -34,16 +44,27 @@ fn wait_for<T: ReadTables>(tables: &T, run: TaskRun) -> Result<WaitReason, Table
     let blocker = earlier.map(|id| tables.get::<TaskRun>(&key(id.0))).transpose()?.flatten();
     Ok(match blocker.into_iter().chain([run.clone()]).find(|run| run.state == TaskState::Unknown) {
         Some(TaskRun { id, name, exit, .. }) => WaitReason::TaskUnknown { run: id, name, exit },
-        None => {
-            WaitReason::Task { run: run.id, name: run.name, state: run.state, target: run.target.map(|(_, name)| name), earlier }
-        }
+        None => WaitReason::Task {
+            run: run.id,
+            name: run.name,
+            state: run.state,
+            target: run.target.map(|(_, name)| name),
+            earlier,
+        },
     })
 }
 
-fn failure_of<T: ReadTables>(tables: &T, rollout: &RolloutHead, gate: Gate) -> Result<Verdict, TablesError> {
+fn failure_of<T: ReadTables>(
+    tables: &T,
+    rollout: &RolloutHead,
+    gate: Gate,
+) -> Result<Verdict, TablesError> {
     let Gate::Command(place) = gate else { return Ok(Verdict::Fail) };
     let release: Option<Release> = tables.get(&release_key(&rollout.release))?;
-    let gates = release.map(|release| release.file.deploy_to(&rollout.environment).gates).unwrap_or_default();
-    let pauses = gates.get(usize::from(place)).is_some_and(|gate| gate.on_failure() == OnFailure::Pause);
+    let gates = release
+        .map(|release| release.file.deploy_to(&rollout.environment).gates)
+        .unwrap_or_default();
+    let pauses =
+        gates.get(usize::from(place)).is_some_and(|gate| gate.on_failure() == OnFailure::Pause);
     Ok(if pauses { Verdict::Suspect } else { Verdict::Fail })
 }

@@ -1,18 +1,20 @@
-//! Checks a proposed plan against its input without reading targets: any targets may be in a wave, but their number and the limits must be
-//! those that the input asks for.
+//! Checks a proposed plan against its input without reading targets: any targets may be in a wave,
+//! but their number and the limits must be those that the input asks for.
 
 use roaring::RoaringBitmap;
 
 use super::{Plan, PlanInput, bounds};
 
-/// Whether `plan` has the waves and limits that `input` asks for, with targets among `members`. Ignores the targets of `input`.
+/// Whether `plan` has the waves and limits that `input` asks for, with targets among `members`.
+/// Ignores the targets of `input`.
 pub fn is_allowed(plan: &Plan, input: &PlanInput, members: &RoaringBitmap) -> bool {
     let targets = plan.targets();
     let total = targets.len();
     let waves_are_apart = plan.waves.iter().map(|wave| wave.targets.len()).sum::<u64>() == total;
     let zoned = plan.zones.iter().fold(RoaringBitmap::new(), |all, zone| all | zone);
     let zones_are_apart = plan.zones.iter().map(RoaringBitmap::len).sum::<u64>() == zoned.len();
-    let zones_fit = if input.spread_zone { zones_are_apart && zoned == targets } else { plan.zones.is_empty() };
+    let zones_fit =
+        if input.spread_zone { zones_are_apart && zoned == targets } else { plan.zones.is_empty() };
     total > 0
         && targets.is_subset(members)
         && waves_are_apart
@@ -29,7 +31,9 @@ fn waves_fit(plan: &Plan, input: &PlanInput) -> bool {
     let mut attempted = 0;
     for region in plan.waves.chunk_by(|a, b| a.region == b.region) {
         let sizes = || region.iter().map(|wave| wave.targets.len() as u32);
-        if region[0].region.is_some() != input.by_region || !cumulative(sizes()).eq(expected(input, sizes().sum())) {
+        if region[0].region.is_some() != input.by_region
+            || !cumulative(sizes()).eq(expected(input, sizes().sum()))
+        {
             return false;
         }
         for wave in region {
@@ -49,7 +53,8 @@ fn cumulative(sizes: impl Iterator<Item = u32>) -> impl Iterator<Item = u32> {
     })
 }
 
-/// The number of a region's targets that are changed when each wave has passed, without the waves that would add none.
+/// The number of a region's targets that are changed when each wave has passed, without the waves
+/// that would add none.
 fn expected(input: &PlanInput, count: u32) -> impl Iterator<Item = u32> {
     let mut done = 0;
     bounds(input, count).into_iter().filter(move |bound| {

@@ -1,12 +1,14 @@
-//! Chooses the next targets to change by invariant 4: a rollout never makes more than `max_unavailable` targets unavailable at once, and
-//! with `spread = "zone"` never targets of two zones. Knows nothing of gates.
+//! Chooses the next targets to change by invariant 4: a rollout never makes more than
+//! `max_unavailable` targets unavailable at once, and with `spread = "zone"` never targets of two
+//! zones. Knows nothing of gates.
 
 use roaring::RoaringBitmap;
 
 /// Input of [`next_batch`]. The sets hold target numbers of the environment.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchInput<'s> {
-    /// The connected targets that are left to change. The others might connect, and stop an instance, when the budget is spent.
+    /// The connected targets that are left to change. The others might connect, and stop an
+    /// instance, when the budget is spent.
     pub left: &'s RoaringBitmap,
     /// Targets that do not serve now.
     pub down: &'s RoaringBitmap,
@@ -24,19 +26,29 @@ pub struct BatchInput<'s> {
 ///
 /// - Targets that do not serve, or are at risk already, are changed at once, outside the budget.
 /// - Of the others, as many as `max_unavailable` leaves, the lowest numbers first.
-/// - With `spread_zone`, these are of the zone that has targets at risk; where none has, of the first zone with targets left; where two
-///   have, none until one of them has recovered. Targets at risk without a zone count as a zone of their own.
+/// - With `spread_zone`, these are of the zone that has targets at risk; where none has, of the
+///   first zone with targets left; where two have, none until one of them has recovered. Targets at
+///   risk without a zone count as a zone of their own.
 ///
-/// Once failed targets have used up the budget, nothing more is changed, and the batch's deadline ends the wave.
+/// Once failed targets have used up the budget, nothing more is changed, and the batch's deadline
+/// ends the wave.
 pub fn next_batch(state: &BatchInput<'_>) -> RoaringBitmap {
     let free = state.left & &(state.down | state.at_risk);
     let budget = u64::from(state.max_unavailable).saturating_sub(state.at_risk.len());
     let serving = state.left - &free;
-    let may_stop = if state.spread_zone { within_one_zone(&serving, state.at_risk, state.zones) } else { serving };
+    let may_stop = if state.spread_zone {
+        within_one_zone(&serving, state.at_risk, state.zones)
+    } else {
+        serving
+    };
     may_stop.into_iter().take(budget as usize).collect::<RoaringBitmap>() | free
 }
 
-fn within_one_zone(serving: &RoaringBitmap, at_risk: &RoaringBitmap, zones: &[RoaringBitmap]) -> RoaringBitmap {
+fn within_one_zone(
+    serving: &RoaringBitmap,
+    at_risk: &RoaringBitmap,
+    zones: &[RoaringBitmap],
+) -> RoaringBitmap {
     let mut disturbed = zones.iter().filter(|zone| !zone.is_disjoint(at_risk));
     let zone = match (disturbed.next(), disturbed.next()) {
         (Some(_), Some(_)) => None,

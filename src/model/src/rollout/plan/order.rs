@@ -1,4 +1,5 @@
-//! Orders the targets of a rollout: at random by a seed, and spread over zones. Knows nothing of waves but the size of the first.
+//! Orders the targets of a rollout: at random by a seed, and spread over zones. Knows nothing of
+//! waves but the size of the first.
 
 use std::collections::BTreeMap;
 
@@ -31,10 +32,14 @@ pub(crate) fn zones(targets: &[PlanTarget]) -> Vec<(ZoneName<'_>, RoaringBitmap)
     zones.into_iter().collect()
 }
 
-/// Groups the targets that go through the waves together, in the order of the groups: all of them, or one region after the other, smaller
-/// ones first and then by name. Regions without a connected target come last, since a first wave there could not be judged. The
-/// pipeline file's own order goes before both.
-pub(crate) fn regions(input: &PlanInput, zones: &[(ZoneName<'_>, RoaringBitmap)]) -> Vec<(Option<String>, Vec<Candidate>)> {
+/// Groups the targets that go through the waves together, in the order of the groups: all of them,
+/// or one region after the other, smaller ones first and then by name. Regions without a connected
+/// target come last, since a first wave there could not be judged. The pipeline file's own order
+/// goes before both.
+pub(crate) fn regions(
+    input: &PlanInput,
+    zones: &[(ZoneName<'_>, RoaringBitmap)],
+) -> Vec<(Option<String>, Vec<Candidate>)> {
     let zone_numbers: BTreeMap<ZoneName<'_>, usize> =
         zones.iter().enumerate().map(|(number, (name, _))| (*name, number)).collect();
     let mut regions: BTreeMap<Option<&str>, Vec<Candidate>> = BTreeMap::new();
@@ -44,20 +49,35 @@ pub(crate) fn regions(input: &PlanInput, zones: &[(ZoneName<'_>, RoaringBitmap)]
             (true, false) => 1,
             (false, _) => DISCONNECTED,
         };
-        let zone = zone_numbers.get(&(target.region.as_str(), target.zone.as_str())).copied().unwrap_or_default();
+        let zone = zone_numbers
+            .get(&(target.region.as_str(), target.zone.as_str()))
+            .copied()
+            .unwrap_or_default();
         let region = input.by_region.then_some(target.region.as_str());
         regions.entry(region).or_default().push(Candidate { index: target.index, class, zone });
     }
     let mut regions: Vec<_> = regions.into_iter().collect();
     regions.sort_by_key(|(region, candidates)| {
-        (input.rank(*region), candidates.iter().all(|candidate| candidate.class == DISCONNECTED), candidates.len())
+        (
+            input.rank(*region),
+            candidates.iter().all(|candidate| candidate.class == DISCONNECTED),
+            candidates.len(),
+        )
     });
-    regions.into_iter().map(|(region, candidates)| (region.map(str::to_owned), candidates)).collect()
+    regions
+        .into_iter()
+        .map(|(region, candidates)| (region.map(str::to_owned), candidates))
+        .collect()
 }
 
-/// Orders `candidates`. The first `first_len(count)` are of as many zones as possible and of the lowest class there is. The others have
-/// each zone in proportion, and lower classes first within a zone.
-pub(crate) fn draw(mut candidates: Vec<Candidate>, seed: u64, first_len: impl Fn(usize) -> usize) -> Vec<Candidate> {
+/// Orders `candidates`. The first `first_len(count)` are of as many zones as possible and of the
+/// lowest class there is. The others have each zone in proportion, and lower classes first within a
+/// zone.
+pub(crate) fn draw(
+    mut candidates: Vec<Candidate>,
+    seed: u64,
+    first_len: impl Fn(usize) -> usize,
+) -> Vec<Candidate> {
     candidates.sort_by_key(|candidate| candidate.index);
     let mut random = SplitMix64(seed);
     shuffle(&mut candidates, &mut random);
@@ -66,12 +86,16 @@ pub(crate) fn draw(mut candidates: Vec<Candidate>, seed: u64, first_len: impl Fn
     let mut zone_turns: Vec<usize> = candidates.iter().map(|candidate| candidate.zone).collect();
     zone_turns.dedup();
     shuffle(&mut zone_turns, &mut random);
-    let turns: BTreeMap<usize, usize> = zone_turns.into_iter().enumerate().map(|(turn, zone)| (zone, turn)).collect();
+    let turns: BTreeMap<usize, usize> =
+        zone_turns.into_iter().enumerate().map(|(turn, zone)| (zone, turn)).collect();
     let turn = |candidate: &Candidate| turns.get(&candidate.zone).copied().unwrap_or_default();
 
     let ranks = ranks(&candidates, |candidate| (candidate.zone, candidate.class));
-    let mut by_round: Vec<(u8, u64, usize, Candidate)> =
-        candidates.into_iter().zip(ranks).map(|(candidate, rank)| (candidate.class, rank, turn(&candidate), candidate)).collect();
+    let mut by_round: Vec<(u8, u64, usize, Candidate)> = candidates
+        .into_iter()
+        .zip(ranks)
+        .map(|(candidate, rank)| (candidate.class, rank, turn(&candidate), candidate))
+        .collect();
     by_round.sort_by_key(|(class, rank, turn, _)| (*class, *rank, *turn));
     let rest = by_round.split_off(first_len(by_round.len()).min(by_round.len()));
     let first = by_round.into_iter().map(|(.., candidate)| candidate);
@@ -81,11 +105,16 @@ pub(crate) fn draw(mut candidates: Vec<Candidate>, seed: u64, first_len: impl Fn
     let ranks = self::ranks(&rest, |candidate| candidate.zone);
     let mut zone_len: BTreeMap<usize, u64> = BTreeMap::new();
     rest.iter().for_each(|candidate| *zone_len.entry(candidate.zone).or_default() += 1);
-    // The middle of the stretch that a target takes of its zone, as a share of 2^32: all zones advance alike.
-    let share =
-        |candidate: &Candidate, rank: u64| (2 * rank + 1) * (1 << 31) / zone_len.get(&candidate.zone).copied().unwrap_or(1);
-    let mut rest: Vec<(u64, usize, Candidate)> =
-        rest.into_iter().zip(ranks).map(|(candidate, rank)| (share(&candidate, rank), turn(&candidate), candidate)).collect();
+    // The middle of the stretch that a target takes of its zone, as a share of 2^32: all zones
+    // advance alike.
+    let share = |candidate: &Candidate, rank: u64| {
+        (2 * rank + 1) * (1 << 31) / zone_len.get(&candidate.zone).copied().unwrap_or(1)
+    };
+    let mut rest: Vec<(u64, usize, Candidate)> = rest
+        .into_iter()
+        .zip(ranks)
+        .map(|(candidate, rank)| (share(&candidate, rank), turn(&candidate), candidate))
+        .collect();
     rest.sort_by_key(|(share, turn, _)| (*share, *turn));
     first.chain(rest.into_iter().map(|(.., candidate)| candidate)).collect()
 }
@@ -100,8 +129,8 @@ fn ranks<G: PartialEq>(candidates: &[Candidate], group: impl Fn(&Candidate) -> G
     ranks
 }
 
-/// SplitMix64 by Steele, Lea and Flood (OOPSLA 2014), with Vigna's constants. Written here because its sequence must never change, which no
-/// library promises. Not for secrets.
+/// SplitMix64 by Steele, Lea and Flood (OOPSLA 2014), with Vigna's constants. Written here because
+/// its sequence must never change, which no library promises. Not for secrets.
 struct SplitMix64(u64);
 
 impl SplitMix64 {
@@ -113,7 +142,8 @@ impl SplitMix64 {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound` (multiply-shift, Lemire 2019; its bias is below 2^-40 for the sizes here).
+    /// A number below `bound` (multiply-shift, Lemire 2019; its bias is below 2^-40 for the sizes
+    /// here).
     fn below(&mut self, bound: usize) -> usize {
         ((u128::from(self.next()) * bound as u128) >> 64) as usize
     }
@@ -134,6 +164,9 @@ mod tests {
     fn the_sequence_is_the_published_one() {
         // From Vigna's reference implementation, seed 1234567.
         let mut random = SplitMix64(1_234_567);
-        assert_eq!([random.next(), random.next()], [6_457_827_717_110_365_317, 3_203_168_211_198_807_973]);
+        assert_eq!(
+            [random.next(), random.next()],
+            [6_457_827_717_110_365_317, 3_203_168_211_198_807_973]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The steps of each wave: what must pass, in which order, and how much traffic the new release has meanwhile. Knows nothing of verdicts.
+//! The steps of each wave: what must pass, in which order, and how much traffic the new release has
+//! meanwhile. Knows nothing of verdicts.
 
 use swell_analysis::Weight;
 
@@ -15,13 +16,18 @@ const FIRST_WEIGHT_MAX: Weight = Weight(50_000);
 impl Plan {
     /// Gives each wave its steps. `input` is what the plan was made from; its targets are ignored.
     ///
-    /// Every wave converges and then bakes. The last wave bakes only if something is judged then: its traffic, or a gate of the file.
-    /// Where a wave of the file adds traffic but no target, as on one or two hosts, it becomes a further bake of the wave before it.
-    /// The `before` and `after` tasks of a deploy are the first step and the last.
+    /// Every wave converges and then bakes. The last wave bakes only if something is judged then:
+    /// its traffic, or a gate of the file. Where a wave of the file adds traffic but no target, as
+    /// on one or two hosts, it becomes a further bake of the wave before it. The `before` and
+    /// `after` tasks of a deploy are the first step and the last.
     pub fn set_steps(&mut self, input: &PlanInput, deploy: &Deploy, settings: &Settings) {
         let (is_split, bakes) = (settings.unsplit.is_none(), settings.bake > Millis(0));
         let checks = checks(deploy, settings);
-        let idle_checks: Vec<Gate> = checks.iter().copied().filter(|gate| is_split && matches!(gate, Gate::Http(_))).collect();
+        let idle_checks: Vec<Gate> = checks
+            .iter()
+            .copied()
+            .filter(|gate| is_split && matches!(gate, Gate::Http(_)))
+            .collect();
         let mut waves_left = self.waves.len();
         for waves in self.waves.chunk_by_mut(|one, next| one.region == next.region) {
             let count: u32 = waves.iter().map(|wave| wave.targets.len() as u32).sum();
@@ -33,14 +39,27 @@ impl Plan {
                     (changed, waves_left) = (bound, waves_left.saturating_sub(1));
                     let converge = Step { gate: Gate::Convergence, checks: Vec::new(), weight };
                     let check = Step { gate: Gate::Check, checks: idle_checks.clone(), weight };
-                    of_waves.push([converge].into_iter().chain((!idle_checks.is_empty()).then_some(check)).collect());
+                    of_waves.push(
+                        [converge]
+                            .into_iter()
+                            .chain((!idle_checks.is_empty()).then_some(check))
+                            .collect(),
+                    );
                 }
                 let before = weight;
                 if is_split {
-                    weight = weight.max(traffic(input, deploy, place, Weight::of(changed.into(), count.into())));
+                    weight = weight.max(traffic(
+                        input,
+                        deploy,
+                        place,
+                        Weight::of(changed.into(), count.into()),
+                    ));
                 }
                 let is_watched = !checks.is_empty() || bakes && waves_left > 0;
-                if let Some(steps) = of_waves.last_mut().filter(|_| is_watched && (adds_targets || bakes && weight > before)) {
+                if let Some(steps) = of_waves
+                    .last_mut()
+                    .filter(|_| is_watched && (adds_targets || bakes && weight > before))
+                {
                     steps.push(Step { gate: Gate::Bake, checks: checks.clone(), weight });
                 }
             }
@@ -50,7 +69,9 @@ impl Plan {
             return;
         }
         if let Some(first) = self.waves.first_mut().filter(|_| deploy.before.is_some()) {
-            first.steps.insert(0, Step { gate: Gate::Before, checks: Vec::new(), weight: Weight::ZERO });
+            first
+                .steps
+                .insert(0, Step { gate: Gate::Before, checks: Vec::new(), weight: Weight::ZERO });
         }
         if let Some(last) = self.waves.last_mut().filter(|_| deploy.after.is_some()) {
             let weight = last.steps.last().map_or(Weight::ZERO, |step| step.weight);
@@ -71,15 +92,22 @@ fn checks(deploy: &Deploy, settings: &Settings) -> Vec<Gate> {
         (_, Some(_)) => Gate::Prometheus(place),
         _ => Gate::Command(place),
     });
-    (is_split && settings.bake > Millis(0)).then_some(Gate::Analysis).into_iter().chain(of_file).collect()
+    (is_split && settings.bake > Millis(0))
+        .then_some(Gate::Analysis)
+        .into_iter()
+        .chain(of_file)
+        .collect()
 }
 
-/// The traffic of the wave at `place` in `input`, after which `changed` of the targets run the new release.
+/// The traffic of the wave at `place` in `input`, after which `changed` of the targets run the new
+/// release.
 fn traffic(input: &PlanInput, deploy: &Deploy, place: usize, changed: Weight) -> Weight {
     if input.strategy == Strategy::BlueGreen {
         return Weight::ALL;
     }
-    let in_file = place.checked_sub(input.policy_wave.iter().len()).and_then(|place| deploy.traffic.get(place));
+    let in_file = place
+        .checked_sub(input.policy_wave.iter().len())
+        .and_then(|place| deploy.traffic.get(place));
     // The other half of the changed targets' traffic is the control group.
     let half = Weight(changed.0.div_ceil(2));
     match in_file {

@@ -20,12 +20,24 @@ const fn share(percent: u32) -> Amount {
 }
 
 fn target(index: u32, region: &str, zone: &str) -> PlanTarget {
-    PlanTarget { index, region: region.to_owned(), zone: zone.to_owned(), serves_healthy: true, connected: true }
+    PlanTarget {
+        index,
+        region: region.to_owned(),
+        zone: zone.to_owned(),
+        serves_healthy: true,
+        connected: true,
+    }
 }
 
 /// `count` targets in turn in two regions with `zones` zones each.
 fn fleet(count: u32, zones: u32) -> Vec<PlanTarget> {
-    let place = |index: u32| target(index, ["east", "west"][(index / zones % 2) as usize], &format!("z{}", index % zones));
+    let place = |index: u32| {
+        target(
+            index,
+            ["east", "west"][(index / zones % 2) as usize],
+            &format!("z{}", index % zones),
+        )
+    };
     (0..count).map(place).collect()
 }
 
@@ -47,19 +59,31 @@ fn canary(targets: Vec<PlanTarget>) -> PlanInput {
 #[test]
 fn six_hosts_work_as_well_as_fifty_thousand() {
     let six = plan(&canary(fleet(6, 1))).unwrap();
-    assert_eq!((six.sizes(), six.max_unavailable), (vec![1, 2, 3], 1), "10 % of six adds none to the first");
+    assert_eq!(
+        (six.sizes(), six.max_unavailable),
+        (vec![1, 2, 3], 1),
+        "10 % of six adds none to the first"
+    );
     let many = plan(&canary(fleet(50_000, 3))).unwrap();
     assert_eq!((many.sizes(), many.max_unavailable), (vec![1, 4999, 20_000, 25_000], 5000));
     let may_fail: Vec<u32> = many.waves.iter().map(|wave| wave.max_failures).collect();
-    assert_eq!(may_fail, [0, 100, 500, 1000], "2 % of what was attempted, and not of what is there");
+    assert_eq!(
+        may_fail,
+        [0, 100, 500, 1000],
+        "2 % of what was attempted, and not of what is there"
+    );
     assert_eq!(plan(&canary(fleet(1, 1))).unwrap().sizes(), [1]);
 }
 
 #[test]
 fn rolling_is_one_wave() {
-    let rolling = plan(&PlanInput { strategy: Strategy::Rolling, waves: vec![], ..canary(fleet(40, 2)) }).unwrap();
+    let rolling =
+        plan(&PlanInput { strategy: Strategy::Rolling, waves: vec![], ..canary(fleet(40, 2)) })
+            .unwrap();
     assert_eq!((rolling.sizes(), rolling.max_unavailable), (vec![40], 4));
-    let by_region = plan(&PlanInput { strategy: Strategy::Rolling, by_region: true, ..canary(fleet(40, 2)) }).unwrap();
+    let by_region =
+        plan(&PlanInput { strategy: Strategy::Rolling, by_region: true, ..canary(fleet(40, 2)) })
+            .unwrap();
     assert_eq!(by_region.sizes(), [20, 20]);
 }
 
@@ -67,8 +91,10 @@ fn rolling_is_one_wave() {
 fn one_region_is_finished_before_the_next() {
     let mut targets: Vec<_> = (0..20).map(|index| target(index, "big", "a")).collect();
     targets.extend((20..25).map(|index| target(index, "small", "a")));
-    let planned = plan(&PlanInput { by_region: true, spread_zone: true, ..canary(targets) }).unwrap();
-    let regions: Vec<_> = planned.waves.iter().map(|wave| wave.region.as_deref().unwrap()).collect();
+    let planned =
+        plan(&PlanInput { by_region: true, spread_zone: true, ..canary(targets) }).unwrap();
+    let regions: Vec<_> =
+        planned.waves.iter().map(|wave| wave.region.as_deref().unwrap()).collect();
     assert_eq!(
         regions,
         ["small", "small", "small", "big", "big", "big", "big"],
@@ -90,7 +116,9 @@ fn region_without_a_connected_target_comes_last() {
             .collect();
         targets.extend((2..5).map(|index| target(index, "medium", "a")));
         targets.extend((5..9).map(|index| target(index, "big", "a")));
-        let planned = plan(&PlanInput { strategy: Strategy::Rolling, by_region: true, ..canary(targets) }).unwrap();
+        let planned =
+            plan(&PlanInput { strategy: Strategy::Rolling, by_region: true, ..canary(targets) })
+                .unwrap();
         planned.waves.into_iter().map(|wave| wave.region.unwrap()).collect::<Vec<_>>()
     };
     assert_eq!(regions(0), ["medium", "big", "small"]);
@@ -104,37 +132,53 @@ fn the_first_wave_tells_something() {
         target.connected = target.index >= 2;
         target.serves_healthy = target.index >= 9;
     }
-    let planned = plan(&PlanInput { waves: vec![Amount::Count(3), ALL], ..canary(targets) }).unwrap();
+    let planned =
+        plan(&PlanInput { waves: vec![Amount::Count(3), ALL], ..canary(targets) }).unwrap();
     assert_eq!(planned.waves[0].targets.iter().collect::<Vec<_>>(), [9, 10, 11]);
 }
 
 #[test]
 fn each_target_is_the_canary_of_some_release() {
     let canary_of = |rollout_seed| {
-        plan(&PlanInput { rollout_seed, ..canary(vec![target(0, "a", "a"), target(1, "a", "a"), target(2, "a", "a")]) })
-            .unwrap()
-            .waves
-            .remove(0)
-            .targets
+        plan(&PlanInput {
+            rollout_seed,
+            ..canary(vec![target(0, "a", "a"), target(1, "a", "a"), target(2, "a", "a")])
+        })
+        .unwrap()
+        .waves
+        .remove(0)
+        .targets
     };
     assert_eq!(bitmap((0..32).flat_map(canary_of)), bitmap(0..3));
 }
 
 #[test]
 fn small_zone_is_spread_evenly_over_the_later_waves() {
-    let targets = (0..12).map(|index| target(index, "east", if index < 3 { "small" } else { "big" })).collect();
+    let targets = (0..12)
+        .map(|index| target(index, "east", if index < 3 { "small" } else { "big" }))
+        .collect();
     let waves = [2, 4, 7, 10].map(Amount::Count).into_iter().chain([ALL]).collect();
     let planned = plan(&PlanInput { waves, ..canary(targets) }).unwrap();
-    let of_small: Vec<_> = planned.waves.iter().map(|wave| wave.targets.intersection_len(&bitmap(0..3))).collect();
+    let of_small: Vec<_> =
+        planned.waves.iter().map(|wave| wave.targets.intersection_len(&bitmap(0..3))).collect();
     assert_eq!(of_small, [1, 0, 1, 1, 0], "after the first wave, the middle one of every five");
 }
 
 #[test]
 fn what_cannot_be_planned_is_refused() {
     assert_eq!(plan(&canary(vec![])), Err(PlanError::NoTargets));
-    assert_eq!(plan(&canary(vec![target(3, "a", "a"), target(3, "b", "b")])), Err(PlanError::DuplicateTarget(3)));
-    assert_eq!(plan(&PlanInput { waves: vec![share(50)], ..canary(fleet(4, 1)) }), Err(PlanError::WavesEndEarly));
-    assert_eq!(plan(&PlanInput { waves: vec![ALL; 33], ..canary(fleet(4, 1)) }), Err(PlanError::TooManyWaves(33)));
+    assert_eq!(
+        plan(&canary(vec![target(3, "a", "a"), target(3, "b", "b")])),
+        Err(PlanError::DuplicateTarget(3))
+    );
+    assert_eq!(
+        plan(&PlanInput { waves: vec![share(50)], ..canary(fleet(4, 1)) }),
+        Err(PlanError::WavesEndEarly)
+    );
+    assert_eq!(
+        plan(&PlanInput { waves: vec![ALL; 33], ..canary(fleet(4, 1)) }),
+        Err(PlanError::TooManyWaves(33))
+    );
 }
 
 #[test]
@@ -147,9 +191,13 @@ fn more_targets_than_the_most_are_refused() {
 
 #[test]
 fn plan_without_targets_or_with_other_waves_or_regions_is_not_allowed() {
-    let (input, members) = (canary((0..6).map(|index| target(index, "east", "a")).collect()), bitmap(0..6));
+    let (input, members) =
+        (canary((0..6).map(|index| target(index, "east", "a")).collect()), bitmap(0..6));
     assert!(!is_allowed(&Plan { max_unavailable: 1, ..Plan::default() }, &input, &members));
-    for other in [PlanInput { strategy: Strategy::Rolling, ..input.clone() }, PlanInput { by_region: true, ..input.clone() }] {
+    for other in [
+        PlanInput { strategy: Strategy::Rolling, ..input.clone() },
+        PlanInput { by_region: true, ..input.clone() },
+    ] {
         assert!(!is_allowed(&plan(&other).unwrap(), &input, &members), "{other:?}");
     }
 }
@@ -179,29 +227,45 @@ fn the_least_times_are_sums_of_what_must_pass() {
     let text = "[service.a]\ncommand = ['a']\nports = { http = 80 }\n[deploy.x]\nbake = '5m'";
     let file = PipelineFile::parse(text).unwrap();
     let timing = Timing::of(&file, &file.deploy_to(&"x".parse().unwrap()));
-    assert_eq!((timing.in_place, timing.batch_deadline), (true, Millis::from_secs(60 + 10 + 30 + 90 + 10)));
+    assert_eq!(
+        (timing.in_place, timing.batch_deadline),
+        (true, Millis::from_secs(60 + 10 + 30 + 90 + 10))
+    );
     let with_steps = |input: PlanInput| {
         let mut planned = plan(&input).unwrap();
-        planned.set_steps(&input, &file.deploy_to(&"x".parse().unwrap()), &in_place(timing.bake, timing.batch_deadline));
+        planned.set_steps(
+            &input,
+            &file.deploy_to(&"x".parse().unwrap()),
+            &in_place(timing.bake, timing.batch_deadline),
+        );
         planned
     };
     let planned = with_steps(canary(fleet(100, 2)));
-    // Waves of 1, 9, 40 and 50 in batches of 10: 1 + 1 + 4 + 5 times 10 s drain and 10 s proof; three bakes.
+    // Waves of 1, 9, 40 and 50 in batches of 10: 1 + 1 + 4 + 5 times 10 s drain and 10 s proof;
+    // three bakes.
     assert_eq!(least_duration(&planned, &timing), Millis::from_secs(11 * 20 + 3 * 300));
     assert_eq!(least_rollback_duration(&planned, &timing), Millis::from_secs(2 * 20));
     assert_eq!(wave_deadline(&planned, 3, &timing), Millis::from_secs(5 * 200));
     let beside = Timing { in_place: false, batched: false, ..timing };
-    assert_eq!(least_duration(&planned, &beside), Millis::from_secs(4 * 10 + 3 * 300), "each wave at once");
+    assert_eq!(
+        least_duration(&planned, &beside),
+        Millis::from_secs(4 * 10 + 3 * 300),
+        "each wave at once"
+    );
     assert_eq!(wave_deadline(&planned, 3, &beside), Millis::from_secs(200));
     assert_eq!(least_rollback_duration(&planned, &beside), Millis::from_secs(10));
     let by_zone = with_steps(PlanInput { spread_zone: true, ..canary(fleet(100, 2)) });
-    assert!(least_duration(&by_zone, &timing) > Millis::from_secs(11 * 20 + 3 * 300), "no batch has two zones");
+    assert!(
+        least_duration(&by_zone, &timing) > Millis::from_secs(11 * 20 + 3 * 300),
+        "no batch has two zones"
+    );
 }
 
 /// The timing of a service that starts beside its predecessor.
 fn timing_of(strategy: &str) -> Timing {
     let service = "[service.a]\ncommand = ['a']\nports = { http = 'auto' }\nhealth = { port = 'http', http = '/' }";
-    let file = PipelineFile::parse(&format!("{service}\n[deploy.x]\nstrategy = '{strategy}'")).unwrap();
+    let file =
+        PipelineFile::parse(&format!("{service}\n[deploy.x]\nstrategy = '{strategy}'")).unwrap();
     Timing::of(&file, &file.deploy_to(&"x".parse().unwrap()))
 }
 
@@ -233,14 +297,19 @@ fn settings_of_a_rollout_replace_the_timing_of_its_file() {
     let settings = in_place(bake, batch_deadline);
     let expected = Timing { bake, in_place: true, batched: true, batch_deadline, ..of_file };
     assert_eq!(of_file.within(&settings, Some(&"a@1".parse().unwrap())), expected);
-    assert_eq!(of_file.within(&settings, None), Timing { in_place: false, batched: false, ..expected }, "nothing has to stop");
+    assert_eq!(
+        of_file.within(&settings, None),
+        Timing { in_place: false, batched: false, ..expected },
+        "nothing has to stop"
+    );
 }
 
 fn bitmap(members: impl IntoIterator<Item = u32>) -> RoaringBitmap {
     members.into_iter().collect()
 }
 
-/// A state of ten targets, zones 0..5 and 5..10, with a budget of three. Those at risk are changed already.
+/// A state of ten targets, zones 0..5 and 5..10, with a budget of three. Those at risk are changed
+/// already.
 fn pick(settled: &[u32], at_risk: &[u32], down: &[u32], spread_zone: bool) -> Vec<u32> {
     let set = |list: &[u32]| bitmap(list.iter().copied());
     let state = BatchInput {
@@ -267,13 +336,24 @@ fn the_budget_is_kept_and_repairing_is_free() {
 fn target_at_risk_is_changed_at_once_and_counts_all_the_same() {
     let at_risk = bitmap([4, 5]);
     let (left, none) = (bitmap(0..10), RoaringBitmap::new());
-    let state = BatchInput { left: &left, down: &none, at_risk: &at_risk, zones: &[], max_unavailable: 3, spread_zone: false };
+    let state = BatchInput {
+        left: &left,
+        down: &none,
+        at_risk: &at_risk,
+        zones: &[],
+        max_unavailable: 3,
+        spread_zone: false,
+    };
     assert_eq!(next_batch(&state), bitmap([0, 4, 5]), "one more may stop");
 }
 
 #[test]
 fn never_two_zones_at_once() {
-    assert_eq!(pick(&[1, 2, 3, 4], &[], &[], true), [0], "what is left of the first zone, and no more");
+    assert_eq!(
+        pick(&[1, 2, 3, 4], &[], &[], true),
+        [0],
+        "what is left of the first zone, and no more"
+    );
     assert_eq!(pick(&[0, 1, 2, 3], &[4], &[], true), [0; 0], "the first zone is not done");
     assert_eq!(pick(&[0, 1, 2, 3, 4], &[], &[], true), [5, 6, 7]);
     assert_eq!(pick(&[], &[0, 5], &[], true), [0; 0], "two zones are disturbed: wait");
@@ -284,11 +364,14 @@ fn never_two_zones_at_once() {
 fn targets() -> impl Generator<Value = Vec<PlanTarget>> {
     let one = (0..3u8, 0..4u8, any::<bool>(), prop::bool::weighted(0.9));
     vec(one, 1..120).prop_map(|places| {
-        let make = |(index, (region, zone, serves_healthy, connected)): (usize, (u8, u8, bool, bool))| PlanTarget {
-            serves_healthy,
-            connected,
-            ..target(index as u32, &format!("r{region}"), &format!("z{zone}"))
-        };
+        let make =
+            |(index, (region, zone, serves_healthy, connected)): (usize, (u8, u8, bool, bool))| {
+                PlanTarget {
+                    serves_healthy,
+                    connected,
+                    ..target(index as u32, &format!("r{region}"), &format!("z{zone}"))
+                }
+            };
         places.into_iter().enumerate().map(make).collect()
     })
 }
@@ -300,17 +383,19 @@ fn input() -> impl Generator<Value = PlanInput> {
         waves
     });
     (any::<u64>(), targets(), waves, amount.clone(), amount, any::<bool>(), any::<bool>()).prop_map(
-        |(rollout_seed, targets, waves, max_unavailable, max_failures, spread_zone, by_region)| PlanInput {
-            rollout_seed,
-            targets,
-            strategy: Strategy::Canary,
-            policy_wave: None,
-            waves,
-            max_unavailable,
-            max_failures,
-            spread_zone,
-            region_order: Vec::new(),
-            by_region,
+        |(rollout_seed, targets, waves, max_unavailable, max_failures, spread_zone, by_region)| {
+            PlanInput {
+                rollout_seed,
+                targets,
+                strategy: Strategy::Canary,
+                policy_wave: None,
+                waves,
+                max_unavailable,
+                max_failures,
+                spread_zone,
+                region_order: Vec::new(),
+                by_region,
+            }
         },
     )
 }
@@ -395,7 +480,8 @@ proptest! {
         }
     }
 
-    /// Whatever completes, fails, disappears and comes back, in whatever order: the invariant holds after each batch.
+    /// Whatever completes, fails, disappears and comes back, in whatever order: the invariant holds
+    /// after each batch.
     #[test]
     fn the_invariant_holds_whatever_happens(input in input(), steps in vec((0..6u8, any::<u32>()), 0..200)) {
         let planned = plan(&input).unwrap();

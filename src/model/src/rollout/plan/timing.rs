@@ -10,21 +10,25 @@ use crate::{
     units::{Amount, ByteSize, Millis},
 };
 
-/// Time for a target to fetch and unpack a release, part of a deadline that the pipeline file does not set.
+/// Time for a target to fetch and unpack a release, part of a deadline that the pipeline file does
+/// not set.
 const FETCH: Millis = Millis::from_secs(60);
 
-/// Rate at which servers deliver an artifact to all targets together, in bytes a millisecond: that of one server on a link of 1 Gbit/s.
+/// Rate at which servers deliver an artifact to all targets together, in bytes a millisecond: that
+/// of one server on a link of 1 Gbit/s.
 const DELIVERED_PER_MS: u64 = 100_000;
 
-/// Time in which servers deliver an artifact of `size` bytes to the targets of `plan` that are changed at once. `batched` waves are changed in
-/// batches of at most `max_unavailable`.
+/// Time in which servers deliver an artifact of `size` bytes to the targets of `plan` that are
+/// changed at once. `batched` waves are changed in batches of at most `max_unavailable`.
 pub fn delivery_time(size: ByteSize, plan: &Plan, batched: bool) -> Millis {
     let largest_wave = plan.waves.iter().map(|wave| wave.targets.len()).max().unwrap_or(0);
-    let at_once = if batched { largest_wave.min(u64::from(plan.max_unavailable)) } else { largest_wave };
+    let at_once =
+        if batched { largest_wave.min(u64::from(plan.max_unavailable)) } else { largest_wave };
     Millis(size.0.saturating_mul(at_once) / DELIVERED_PER_MS)
 }
 
-/// Settings that determine the duration of a rollout: of the slowest service, and of the `[deploy]` section.
+/// Settings that determine the duration of a rollout: of the slowest service, and of the `[deploy]`
+/// section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
     /// How long each bake lasts.
@@ -33,7 +37,8 @@ pub struct Timing {
     pub min_healthy: Millis,
     /// How long an old instance drains.
     pub drain: Millis,
-    /// Whether an old instance stops before its successor starts, so that each change costs availability.
+    /// Whether an old instance stops before its successor starts, so that each change costs
+    /// availability.
     pub in_place: bool,
     /// Whether a wave is changed in batches of what may be unavailable, and not all at once.
     pub batched: bool,
@@ -46,9 +51,14 @@ pub struct Timing {
 impl Timing {
     /// The timing of a pipeline in an environment.
     pub fn of(file: &PipelineFile, deploy: &Deploy) -> Self {
-        let most = |length: fn(&crate::pipeline_file::Service) -> u64| file.service.values().map(length).max().unwrap_or(0);
+        let most = |length: fn(&crate::pipeline_file::Service) -> u64| {
+            file.service.values().map(length).max().unwrap_or(0)
+        };
         let slowest_ms = most(|service| {
-            service.stop.drain.0 + service.stop.timeout.0 + service.health.start_timeout.0 + service.health.min_healthy.0
+            service.stop.drain.0
+                + service.stop.timeout.0
+                + service.health.start_timeout.0
+                + service.health.min_healthy.0
         });
         let in_place = file.starts_in_place();
         Self {
@@ -62,11 +72,13 @@ impl Timing {
         }
     }
 
-    /// Replaces what `settings` of a rollout say, which respect the environment's policy and the release that runs there. Without a
-    /// `stable` release no instance has to stop, and [`super::next_batch`] changes a whole wave at once, since none of its targets serves.
+    /// Replaces what `settings` of a rollout say, which respect the environment's policy and the
+    /// release that runs there. Without a `stable` release no instance has to stop, and
+    /// [`super::next_batch`] changes a whole wave at once, since none of its targets serves.
     pub fn within(self, settings: &Settings, stable: Option<&ReleaseId>) -> Self {
         let Settings { bake, in_place, batched, batch_deadline, .. } = *settings;
-        let (in_place, batched) = if stable.is_some() { (in_place, batched) } else { (false, false) };
+        let (in_place, batched) =
+            if stable.is_some() { (in_place, batched) } else { (false, false) };
         Self { bake, in_place, batched, batch_deadline, ..self }
     }
 
@@ -78,15 +90,21 @@ impl Timing {
         u64::from(!targets.is_empty())
     }
 
-    /// Least time to change one target. The old instance's drain counts only where its successor waits for it.
+    /// Least time to change one target. The old instance's drain counts only where its successor
+    /// waits for it.
     fn change_ms(&self) -> u64 {
         self.min_healthy.0 + if self.in_place { self.drain.0 } else { 0 }
     }
 }
 
-/// Number of batches in which `targets` are changed, of at most `max_unavailable` targets each. With `spread_zone`, no batch has targets
-/// of two zones.
-pub fn batches(targets: &RoaringBitmap, max_unavailable: u32, zones: &[RoaringBitmap], spread_zone: bool) -> u64 {
+/// Number of batches in which `targets` are changed, of at most `max_unavailable` targets each.
+/// With `spread_zone`, no batch has targets of two zones.
+pub fn batches(
+    targets: &RoaringBitmap,
+    max_unavailable: u32,
+    zones: &[RoaringBitmap],
+    spread_zone: bool,
+) -> u64 {
     let size = u64::from(max_unavailable.max(1));
     if !spread_zone {
         return targets.len().div_ceil(size);
@@ -94,21 +112,34 @@ pub fn batches(targets: &RoaringBitmap, max_unavailable: u32, zones: &[RoaringBi
     zones.iter().map(|zone| zone.intersection_len(targets).div_ceil(size)).sum()
 }
 
-/// Least time from the first change to the end of the rollout: the drain and `min_healthy` of every batch, and every bake.
-/// Fetching and starting come on top.
+/// Least time from the first change to the end of the rollout: the drain and `min_healthy` of every
+/// batch, and every bake. Fetching and starting come on top.
 pub fn least_duration(plan: &Plan, timing: &Timing) -> Millis {
     let batches: u64 = plan.waves.iter().map(|wave| timing.batches_of(plan, &wave.targets)).sum();
-    let bakes = plan.waves.iter().flat_map(|wave| &wave.steps).filter(|step| step.gate == Gate::Bake).count() as u64;
-    Millis(batches.saturating_mul(timing.change_ms()).saturating_add(bakes.saturating_mul(timing.bake.0)))
+    let bakes = plan
+        .waves
+        .iter()
+        .flat_map(|wave| &wave.steps)
+        .filter(|step| step.gate == Gate::Bake)
+        .count() as u64;
+    Millis(
+        batches
+            .saturating_mul(timing.change_ms())
+            .saturating_add(bakes.saturating_mul(timing.bake.0)),
+    )
 }
 
-/// Least time to roll back all targets: at once where new instances start beside the old, in batches otherwise.
+/// Least time to roll back all targets: at once where new instances start beside the old, in
+/// batches otherwise.
 pub fn least_rollback_duration(plan: &Plan, timing: &Timing) -> Millis {
     if !timing.in_place {
         return timing.min_healthy;
     }
     let size = timing.rollback_max_unavailable.rounded_down(plan.total).max(1);
-    Millis(batches(&plan.targets(), size, &plan.zones, plan.spread_zone).saturating_mul(timing.change_ms()))
+    Millis(
+        batches(&plan.targets(), size, &plan.zones, plan.spread_zone)
+            .saturating_mul(timing.change_ms()),
+    )
 }
 
 /// How long a wave may take to converge: `batch_deadline` for each of its batches.

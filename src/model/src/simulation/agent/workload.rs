@@ -1,4 +1,5 @@
-//! The instances of one pipeline on a simulated target: how they start, stay warm and leave. Knows nothing of sessions.
+//! The instances of one pipeline on a simulated target: how they start, stay warm and leave. Knows
+//! nothing of sessions.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ use crate::{
 impl Workload {
     /// The release of the instance that serves.
     pub fn serves(&self) -> Option<&ReleaseId> {
-        let current = self.instances.iter().find(|instance| instance.role == Role::Current && instance.is_up);
+        let current =
+            self.instances.iter().find(|instance| instance.role == Role::Current && instance.is_up);
         current.map(|instance| &instance.release)
     }
 
@@ -26,9 +28,9 @@ impl Workload {
     }
 
     fn is_settled(&self) -> bool {
-        self.instances
-            .iter()
-            .all(|instance| instance.role == Role::Current || instance.role == Role::Warm && self.keeps(instance))
+        self.instances.iter().all(|instance| {
+            instance.role == Role::Current || instance.role == Role::Warm && self.keeps(instance)
+        })
     }
 
     fn position(&self, role: Role) -> Option<usize> {
@@ -45,7 +47,8 @@ impl Workload {
         match self.assigned.clone() {
             None => {
                 self.leave();
-                self.progress = if self.instances.is_empty() { Progress::Stopped } else { Progress::Stopping };
+                self.progress =
+                    if self.instances.is_empty() { Progress::Stopped } else { Progress::Stopping };
             }
             Some(release) => {
                 self.progress = match self.has_current(&release) {
@@ -73,7 +76,8 @@ impl Workload {
         self.beside.as_ref().is_some_and(|beside| self.is_of(instance, beside))
     }
 
-    /// Makes room for another current instance: the present one stays warm if its release is to be kept, and leaves otherwise.
+    /// Makes room for another current instance: the present one stays warm if its release is to be
+    /// kept, and leaves otherwise.
     fn step_aside(&mut self) {
         match self.position(Role::Current).filter(|current| self.keeps(&self.instances[*current])) {
             Some(current) => self.instances[current].role = Role::Warm,
@@ -83,13 +87,23 @@ impl Workload {
 
     /// Whether its warm instance is of the assigned release, and takes over with its next step.
     pub fn takes_warm_back(&self) -> bool {
-        let warm = self.position(Role::Warm).map(|warm| &self.instances[warm]).zip(self.assigned.as_ref());
-        self.progress == Progress::Fetching && warm.is_some_and(|(warm, release)| warm.is_up && self.is_of(warm, release))
+        let warm =
+            self.position(Role::Warm).map(|warm| &self.instances[warm]).zip(self.assigned.as_ref());
+        self.progress == Progress::Fetching
+            && warm.is_some_and(|(warm, release)| warm.is_up && self.is_of(warm, release))
     }
 
-    /// Lets the warm instance leave once nothing needs it. Until then it may die, and is started again.
-    fn tend_warm(&mut self, luck: &Luck, random: &mut Random, ports: &mut BTreeMap<u16, PortState>) {
-        let Some(place) = self.position(Role::Warm).filter(|_| !self.takes_warm_back()) else { return };
+    /// Lets the warm instance leave once nothing needs it. Until then it may die, and is started
+    /// again.
+    fn tend_warm(
+        &mut self,
+        luck: &Luck,
+        random: &mut Random,
+        ports: &mut BTreeMap<u16, PortState>,
+    ) {
+        let Some(place) = self.position(Role::Warm).filter(|_| !self.takes_warm_back()) else {
+            return;
+        };
         if !self.keeps(&self.instances[place]) {
             return self.dismiss(place);
         }
@@ -108,7 +122,12 @@ impl Workload {
         self.is_unsaid = true;
     }
 
-    pub(super) fn work(&mut self, luck: &Luck, random: &mut Random, ports: &mut BTreeMap<u16, PortState>) {
+    pub(super) fn work(
+        &mut self,
+        luck: &Luck,
+        random: &mut Random,
+        ports: &mut BTreeMap<u16, PortState>,
+    ) {
         self.depart(random, ports);
         self.tend_warm(luck, random, ports);
         let Some(release) = self.assigned.clone() else {
@@ -137,7 +156,11 @@ impl Workload {
                     self.instances[current].is_up = false;
                     ports.insert(self.instances[current].port, PortState::Died);
                     // That something killed it tells nothing of its release.
-                    self.to(if random.chance(50) { Progress::Starting } else { Progress::Unhealthy });
+                    self.to(if random.chance(50) {
+                        Progress::Starting
+                    } else {
+                        Progress::Unhealthy
+                    });
                 }
             }
             Progress::Unhealthy if random.chance(40) => self.resume(ports),
@@ -152,7 +175,8 @@ impl Workload {
     }
 
     fn has_current(&self, release: &ReleaseId) -> bool {
-        self.position(Role::Current).is_some_and(|current| self.is_of(&self.instances[current], release))
+        self.position(Role::Current)
+            .is_some_and(|current| self.is_of(&self.instances[current], release))
     }
 
     /// Starts the current instance again.
@@ -174,10 +198,14 @@ impl Workload {
         }
     }
 
-    /// Keeps an instance of `release` that is warm or was about to leave, and returns whether there was one.
+    /// Keeps an instance of `release` that is warm or was about to leave, and returns whether there
+    /// was one.
     fn returns(&mut self, release: &ReleaseId) -> bool {
         let is_good = |instance: &Instance| {
-            instance.role != Role::Current && instance.is_up && !instance.is_confirmed && self.is_of(instance, release)
+            instance.role != Role::Current
+                && instance.is_up
+                && !instance.is_confirmed
+                && self.is_of(instance, release)
         };
         let Some(place) = self.instances.iter().position(is_good) else { return false };
         self.step_aside();
@@ -194,7 +222,11 @@ impl Workload {
         }
         let own = self.instances.iter().map(|instance| instance.port).collect();
         // None while two instances leave.
-        let Some(port) = free_port(self.ports.as_slice().as_flattened(), &own, &luck.taken, info(0).ports) else { return };
+        let Some(port) =
+            free_port(self.ports.as_slice().as_flattened(), &own, &luck.taken, info(0).ports)
+        else {
+            return;
+        };
         if luck.unlucky || luck.taken.contains(&port) {
             return self.to(Progress::Failed);
         }
@@ -252,6 +284,8 @@ impl Workload {
     /// Whether it runs the assigned release, and no other than the one that it should keep warm.
     pub fn has_converged(&self) -> bool {
         let is_own = |instance: &Instance| instance.environment == self.environment;
-        self.is_settled() && self.serves() == self.assigned.as_ref() && self.instances.iter().all(is_own)
+        self.is_settled()
+            && self.serves() == self.assigned.as_ref()
+            && self.instances.iter().all(is_own)
     }
 }

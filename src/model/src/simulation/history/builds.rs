@@ -22,7 +22,8 @@ impl History {
         }
         for _ in 0..2 {
             let open = state::open_builds(&self.world.tables);
-            // Where runners are lost often, builds run one after another, so that some use up all attempts.
+            // Where runners are lost often, builds run one after another, so that some use up all
+            // attempts.
             let oldest = open.first().filter(|_| self.losses == LOSSES_OFTEN);
             if let Some(build) = oldest.or(self.random.pick(&open)).copied().cloned() {
                 self.build(build)?;
@@ -32,7 +33,11 @@ impl History {
     }
 
     fn push(&mut self) -> Step {
-        let number = if self.random.chance(20) { self.next_commit } else { self.next_commit.wrapping_add(1) };
+        let number = if self.random.chance(20) {
+            self.next_commit
+        } else {
+            self.next_commit.wrapping_add(1)
+        };
         self.next_commit = number;
         let again = self.random.chance(10);
         let git_ref = if self.random.chance(80) {
@@ -43,18 +48,33 @@ impl History {
             "refs/heads/next"
         };
         let cause = if self.random.chance(90) { Cause::Push } else { Cause::Manual };
-        let (pipeline, resources) = (self.random.pick(&self.pipelines).unwrap().clone(), Resources::default());
+        let (pipeline, resources) =
+            (self.random.pick(&self.pipelines).unwrap().clone(), Resources::default());
         let commit = commit(number);
         if self.random.chance(15) {
             self.note("artifact imported");
             let file = self.draw_file(&pipeline);
             return self.import(&pipeline, number, git_ref, file);
         }
-        self.person(BuildAction::Request { pipeline, commit, git_ref: git_ref.into(), cause, again, resources }).map(drop)
+        self.person(BuildAction::Request {
+            pipeline,
+            commit,
+            git_ref: git_ref.into(),
+            cause,
+            again,
+            resources,
+        })
+        .map(drop)
     }
 
     /// Makes a release of the commit `number` without a build.
-    pub(super) fn import(&mut self, pipeline: &PipelineName, number: u8, git_ref: &str, file: PipelineFile) -> Step {
+    pub(super) fn import(
+        &mut self,
+        pipeline: &PipelineName,
+        number: u8,
+        git_ref: &str,
+        file: PipelineFile,
+    ) -> Step {
         let pushed = self.person(BuildAction::ImportArtifact {
             pipeline: pipeline.clone(),
             commit: commit(number),
@@ -88,25 +108,50 @@ impl History {
         let attempt = live.number;
         if self.faults && self.random.chance(5) {
             self.note("fenced attempt spoke");
-            let attempt = if attempt > 1 && self.random.chance(70) { attempt - 1 } else { attempt + 1 };
-            return self.lead(BuildAction::EndAttempt { build: id, attempt, end: lost(), log: None });
+            let attempt =
+                if attempt > 1 && self.random.chance(70) { attempt - 1 } else { attempt + 1 };
+            return self.lead(BuildAction::EndAttempt {
+                build: id,
+                attempt,
+                end: lost(),
+                log: None,
+            });
         }
         if build.cancel_requested && self.random.chance(50) {
-            return self.lead(BuildAction::EndAttempt { build: id, attempt, end: AttemptEnd::Canceled, log: None });
+            return self.lead(BuildAction::EndAttempt {
+                build: id,
+                attempt,
+                end: AttemptEnd::Canceled,
+                log: None,
+            });
         }
         // Where runners are lost often, every attempt of a build is lost at the same phase.
         let is_due = self.losses < LOSSES_OFTEN || live.phases.len() as u64 == id.0 % 6;
         if self.faults && is_due && self.random.chance(self.losses) {
             self.note("runner lost");
-            return self.lead(BuildAction::EndAttempt { build: id, attempt, end: lost(), log: None });
+            return self.lead(BuildAction::EndAttempt {
+                build: id,
+                attempt,
+                end: lost(),
+                log: None,
+            });
         }
         if !live.acknowledged {
             return self.lead(BuildAction::Acknowledge { build: id, attempt, unisolated: None });
         }
         if self.faults && self.random.chance(6) {
             let phase = *self.random.pick(&Phase::ALL).unwrap();
-            let failure = BuildFailure { phase, reason: "exit 2".into(), hint: String::new(), output: "x".repeat(9000) };
-            let end = if self.random.chance(50) { AttemptEnd::TimedOut(failure) } else { AttemptEnd::Failed(failure) };
+            let failure = BuildFailure {
+                phase,
+                reason: "exit 2".into(),
+                hint: String::new(),
+                output: "x".repeat(9000),
+            };
+            let end = if self.random.chance(50) {
+                AttemptEnd::TimedOut(failure)
+            } else {
+                AttemptEnd::Failed(failure)
+            };
             return self.lead(BuildAction::EndAttempt { build: id, attempt, end, log: None });
         }
         if self.faults && self.random.chance(5) {
@@ -116,11 +161,21 @@ impl History {
         }
         let last = live.phases.iter().map(|ended| ended.phase).max();
         match Phase::ALL.into_iter().find(|phase| last.is_none_or(|last| *phase > last)) {
-            Some(next) => self.lead(BuildAction::RecordPhase { build: id, attempt, phase: phase_record(next) }),
+            Some(next) => self.lead(BuildAction::RecordPhase {
+                build: id,
+                attempt,
+                phase: phase_record(next),
+            }),
             None => {
                 let number = u8::from_str_radix(&build.commit.as_str()[38..], 16).unwrap();
                 let file = Box::new(self.draw_file(&build.pipeline));
-                self.lead(BuildAction::Succeed { build: id, attempt, artifact: artifact(number), file, log: None })?;
+                self.lead(BuildAction::Succeed {
+                    build: id,
+                    attempt,
+                    artifact: artifact(number),
+                    file,
+                    log: None,
+                })?;
                 self.remember_release(&build.pipeline, id);
                 Ok(())
             }

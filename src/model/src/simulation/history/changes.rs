@@ -14,12 +14,23 @@ use crate::{
 
 impl History {
     /// Makes one change, and checks that its dry run foretold whether it is refused.
-    pub(super) fn change(&mut self, name: EnvironmentName, pipeline: PipelineName, target: TargetName) -> Step {
+    pub(super) fn change(
+        &mut self,
+        name: EnvironmentName,
+        pipeline: PipelineName,
+        target: TargetName,
+    ) -> Step {
         let (happening, action): (_, Action) = match self.random.below(4) {
-            0..=1 => ("pipeline undeployed", EnvironmentAction::Undeploy { name, pipeline, why: None }.into()),
+            0..=1 => (
+                "pipeline undeployed",
+                EnvironmentAction::Undeploy { name, pipeline, why: None }.into(),
+            ),
             2 => ("target drained", FleetAction::Drain { name: target, why: None }.into()),
             _ => {
-                let edit = EnvironmentEdit { selector: Some(self.other_selector(&name)), ..EnvironmentEdit::default() };
+                let edit = EnvironmentEdit {
+                    selector: Some(self.other_selector(&name)),
+                    ..EnvironmentEdit::default()
+                };
                 ("selector changed", EnvironmentAction::Edit { name, edit }.into())
             }
         };
@@ -29,7 +40,11 @@ impl History {
         if is_applied {
             self.note(happening);
         }
-        if is_applied == foretold.is_ok() { Ok(()) } else { Err(format!("dry run: it said {foretold:?}")) }
+        if is_applied == foretold.is_ok() {
+            Ok(())
+        } else {
+            Err(format!("dry run: it said {foretold:?}"))
+        }
     }
 
     /// Narrows the selector of an environment to one tier, or widens it again.

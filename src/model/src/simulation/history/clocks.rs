@@ -29,7 +29,8 @@ const SILENCE_MAX: Millis = Millis::from_secs(15);
 impl History {
     /// Lets time pass, and the leader take the steps that are due then.
     pub(super) fn time(&mut self) -> Step {
-        let passed = if self.random.chance(10) { 200_000 } else { self.random.below(12_000) as u64 };
+        let passed =
+            if self.random.chance(10) { 200_000 } else { self.random.below(12_000) as u64 };
         self.world.now.0 += passed;
         if self.faults && self.random.chance(25) {
             self.jump();
@@ -39,7 +40,9 @@ impl History {
             let seen = Conditions::from_state(&self.world.tables, &rollout, elapsed).unwrap();
             let present = next(&self.world.tables, &rollout, &seen).unwrap();
             let due = next_due(&self.world.tables, &rollout, &seen, &present).unwrap();
-            if let Some(record) = self.clocks.entry(rollout.id).or_default().due_record(&rollout, elapsed, due) {
+            if let Some(record) =
+                self.clocks.entry(rollout.id).or_default().due_record(&rollout, elapsed, due)
+            {
                 self.lead(record)?;
             }
         }
@@ -57,7 +60,11 @@ impl History {
 
     /// Lets the wall clock of a server jump, or corrects it.
     fn jump(&mut self) {
-        let server = if self.random.chance(60) { self.leader } else { self.random.below(self.servers.len()) };
+        let server = if self.random.chance(60) {
+            self.leader
+        } else {
+            self.random.below(self.servers.len())
+        };
         let offset = *self.random.pick(&OFFSETS).unwrap();
         match offset - self.servers[server].wall_offset {
             HOUR.. => self.note("wall clock jumped ahead"),
@@ -86,17 +93,20 @@ impl History {
                 continue;
             }
             self.note("presence of a silent server taken away");
-            let action = state::presence(&self.world.tables, self.servers[place].id, RoaringBitmap::new());
+            let action =
+                state::presence(&self.world.tables, self.servers[place].id, RoaringBitmap::new());
             self.lead(action)?;
         }
         Ok(())
     }
 
-    /// Lets the leader declare targets lost whose agents have been away for longer than [`TARGET_GRACE`].
+    /// Lets the leader declare targets lost whose agents have been away for longer than
+    /// [`TARGET_GRACE`].
     fn declare_lost(&mut self) -> Step {
         let now = self.world.now;
         let connected = state::connected_targets(&self.world.tables);
-        let known: RoaringBitmap = state::targets(&self.world.tables).into_iter().map(|target| target.index).collect();
+        let known: RoaringBitmap =
+            state::targets(&self.world.tables).into_iter().map(|target| target.index).collect();
         self.gone_since.retain(|target, _| !connected.contains(*target) && known.contains(*target));
         for target in &known - &connected {
             self.gone_since.entry(target).or_insert(now);
@@ -109,7 +119,8 @@ impl History {
         }
         self.note("target declared lost");
         // Targets may have connected again by the time the command is applied.
-        let late = if self.faults && self.random.chance(20) { connected } else { RoaringBitmap::new() };
+        let late =
+            if self.faults && self.random.chance(20) { connected } else { RoaringBitmap::new() };
         self.lead(FleetAction::DeclareLost { targets: new | late })
     }
 }

@@ -1,4 +1,5 @@
-//! Faults of machines and networks: servers that fall silent, agents that move, restart or are replaced, and outages of all servers.
+//! Faults of machines and networks: servers that fall silent, agents that move, restart or are
+//! replaced, and outages of all servers.
 
 use crate::simulation::history::{History, Step};
 
@@ -27,7 +28,9 @@ impl History {
         }
         // Moves another agent, preferably one with a message on its way.
         let (agent, server) = (self.draw_agent(), self.random.below(self.servers.len()));
-        if self.agents[agent].session.is_some_and(|session| session.server != server) && self.servers[server].is_up {
+        if self.agents[agent].session.is_some_and(|session| session.server != server)
+            && self.servers[server].is_up
+        {
             self.note("agent moved to another server");
             self.connect(agent, server)?;
         }
@@ -48,18 +51,25 @@ impl History {
                 self.note("machine replaced");
                 let agent = self.random.below(self.agents.len());
                 self.agents[agent].replace();
-                // A new agent of the same name is admitted only when no message of the old one can arrive any more.
-                self.servers.iter_mut().for_each(|server| server.inbox.retain(|message| message.agent != agent));
+                // A new agent of the same name is admitted only when no message of the old one can
+                // arrive any more.
+                self.servers
+                    .iter_mut()
+                    .for_each(|server| server.inbox.retain(|message| message.agent != agent));
                 Ok(())
             }
             _ => self.presence(),
         }
     }
 
-    /// Silences a server, or brings it back. One that only lost its network keeps the reports of its agents.
+    /// Silences a server, or brings it back. One that only lost its network keeps the reports of
+    /// its agents.
     fn server_fault(&mut self) -> Step {
-        let with_messages = self.servers.iter().position(|server| server.is_up && !server.inbox.is_empty());
-        let server = with_messages.filter(|_| self.random.chance(40)).unwrap_or_else(|| self.random.below(self.servers.len()));
+        let with_messages =
+            self.servers.iter().position(|server| server.is_up && !server.inbox.is_empty());
+        let server = with_messages
+            .filter(|_| self.random.chance(40))
+            .unwrap_or_else(|| self.random.below(self.servers.len()));
         if !self.servers[server].is_up {
             self.note("server came back");
             self.servers[server].come_back();
@@ -72,7 +82,9 @@ impl History {
     /// Silences a server, unless it is the last one.
     pub(super) fn silence(&mut self, server: usize, is_dead: bool) -> Step {
         let now = self.world.now;
-        if !self.servers[server].is_up || self.servers.iter().filter(|server| server.is_up).count() < 2 {
+        if !self.servers[server].is_up
+            || self.servers.iter().filter(|server| server.is_up).count() < 2
+        {
             return Ok(());
         }
         self.note("server fell silent");
@@ -88,7 +100,8 @@ impl History {
         if self.leader == server { self.change_leader() } else { Ok(()) }
     }
 
-    /// Stops every server for up to an hour. Agents keep working and restart, and no instance stops to which gateways may route.
+    /// Stops every server for up to an hour. Agents keep working and restart, and no instance stops
+    /// to which gateways may route.
     fn outage(&mut self) -> Step {
         self.note("all servers away");
         if self.agents.iter().any(|agent| agent.has_leaving()) {

@@ -1,4 +1,5 @@
-//! Agents that follow their assignments and report, and servers whose batches of reports are late, repeated or out of order.
+//! Agents that follow their assignments and report, and servers whose batches of reports are late,
+//! repeated or out of order.
 
 use std::rc::Rc;
 
@@ -55,7 +56,8 @@ impl History {
         self.servers[server].view = Rc::clone(&self.snapshot);
     }
 
-    /// Sends the agent its desired state, as its server knows it. The agent refuses an older one than it follows.
+    /// Sends the agent its desired state, as its server knows it. The agent refuses an older one
+    /// than it follows.
     fn follow(&mut self, agent: usize) {
         let Some(Session { server, .. }) = self.agents[agent].session else { return };
         let Some(target) = self.agents[agent].target else { return };
@@ -114,16 +116,25 @@ impl History {
         for message in &messages {
             let agent = &self.agents[message.agent];
             let is_newest = agent.session.is_some_and(|session| session.number == message.session);
-            let newest = ReportOrigin { agent: agent.id.clone(), incarnation: agent.incarnation, sequence: agent.sequence };
+            let newest = ReportOrigin {
+                agent: agent.id.clone(),
+                incarnation: agent.incarnation,
+                sequence: agent.sequence,
+            };
             match &message.reports.origin {
                 origin if origin.agent != newest.agent => {}
-                origin if origin.incarnation < newest.incarnation => self.note("report of an incarnation before"),
+                origin if origin.incarnation < newest.incarnation => {
+                    self.note("report of an incarnation before")
+                }
                 _ if is_newest => {}
-                origin if origin.sequence < newest.sequence => self.note("report overtaken by a newer session"),
+                origin if origin.sequence < newest.sequence => {
+                    self.note("report overtaken by a newer session")
+                }
                 _ => self.note("report of a replaced session"),
             }
         }
-        let mut batch: Vec<TargetReports> = messages.iter().map(|message| message.reports.clone()).collect();
+        let mut batch: Vec<TargetReports> =
+            messages.iter().map(|message| message.reports.clone()).collect();
         if self.faults && self.random.chance(10) {
             self.note("batch out of order");
             batch.reverse();
@@ -146,15 +157,26 @@ impl History {
             if agent.session.is_some_and(|session| session.number == message.session) {
                 agent.acknowledged(sequence);
             }
-            self.routings.push(Routing { index, agent: message.agent, session: message.session, sequence });
+            self.routings.push(Routing {
+                index,
+                agent: message.agent,
+                session: message.session,
+                sequence,
+            });
         }
         Ok(())
     }
 
     /// Draws an agent, preferably one with a message on its way.
     pub(super) fn draw_agent(&mut self) -> usize {
-        let waiting: Vec<usize> = self.servers.iter().flat_map(|server| &server.inbox).map(|message| message.agent).collect();
-        let waiting = if self.random.chance(60) { self.random.pick(&waiting).copied() } else { None };
+        let waiting: Vec<usize> = self
+            .servers
+            .iter()
+            .flat_map(|server| &server.inbox)
+            .map(|message| message.agent)
+            .collect();
+        let waiting =
+            if self.random.chance(60) { self.random.pick(&waiting).copied() } else { None };
         waiting.unwrap_or_else(|| self.random.below(self.agents.len()))
     }
 
@@ -184,12 +206,16 @@ impl History {
         Ok(())
     }
 
-    /// Whether the server knows the newest report of the agent on each pipeline, and no other of its target.
+    /// Whether the server knows the newest report of the agent on each pipeline, and no other of
+    /// its target.
     fn reports_known(&self, agent: usize, server: usize) -> bool {
         let agent = &self.agents[agent];
         self.pipelines.iter().all(|pipeline| {
-            let known = agent.target.and_then(|target| observation(&self.servers[server].view.tables, pipeline, target));
-            known.map(|known| known.report) == agent.workloads.get(pipeline).map(|workload| workload.report(pipeline))
+            let known = agent.target.and_then(|target| {
+                observation(&self.servers[server].view.tables, pipeline, target)
+            });
+            known.map(|known| known.report)
+                == agent.workloads.get(pipeline).map(|workload| workload.report(pipeline))
         })
     }
 
@@ -213,9 +239,13 @@ impl History {
         Ok(())
     }
 
-    /// The targets whose agents have a session with the server, without those of which state has only what they said before.
+    /// The targets whose agents have a session with the server, without those of which state has
+    /// only what they said before.
     fn connected_to(&self, server: usize) -> RoaringBitmap {
-        let of_server = self.agents.iter().filter(|agent| agent.session.is_some_and(|session| session.server == server));
+        let of_server = self
+            .agents
+            .iter()
+            .filter(|agent| agent.session.is_some_and(|session| session.server == server));
         of_server.filter(|agent| agent.has_returned()).filter_map(|agent| agent.target).collect()
     }
 
@@ -225,11 +255,15 @@ impl History {
             let Some(target) = agent.target else { continue };
             for (pipeline, workload) in &agent.workloads {
                 let known = observation(&self.world.tables, pipeline, target);
-                let is_known = known.as_ref().is_some_and(|known| known.report == workload.report(pipeline));
+                let is_known =
+                    known.as_ref().is_some_and(|known| known.report == workload.report(pipeline));
                 if !is_known && !workload.is_unsaid {
                     let known = known.map(|known| known.report);
                     let what = workload.report(pipeline);
-                    return Err(format!("reports: web-{} said {what:?} last, and state knows {known:?}", agent.number));
+                    return Err(format!(
+                        "reports: web-{} said {what:?} last, and state knows {known:?}",
+                        agent.number
+                    ));
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! Gateways that get routes late, lose their servers and find others. Agents stop instances only when gateways obey routes without them.
+//! Gateways that get routes late, lose their servers and find others. Agents stop instances only
+//! when gateways obey routes without them.
 
 use crate::simulation::{
     agent::PortState,
@@ -15,7 +16,8 @@ use crate::{
     units::Millis,
 };
 
-/// Time for which agents wait for a gateway that lost its server, since it still routes by its last table.
+/// Time for which agents wait for a gateway that lost its server, since it still routes by its last
+/// table.
 const GATEWAY_GRACE: Millis = TARGET_GRACE;
 
 impl History {
@@ -49,7 +51,8 @@ impl History {
 
     /// Sends the gateway an update from its server, unless one is on its way.
     pub(super) fn send_routes(&mut self, place: usize) -> Step {
-        let Some(server) = self.gateways[place].server.filter(|server| self.servers[*server].is_up) else {
+        let Some(server) = self.gateways[place].server.filter(|server| self.servers[*server].is_up)
+        else {
             self.find_server(place);
             return Ok(());
         };
@@ -67,13 +70,18 @@ impl History {
         if table.state_version < gateway.table.state_version {
             return Ok(());
         }
-        let is_known = table.state_version == gateway.table.state_version && table.hash() == gateway.table.hash();
+        let is_known = table.state_version == gateway.table.state_version
+            && table.hash() == gateway.table.hash();
         if is_known && !is_first && !gateway.is_forgotten {
             return Ok(());
         }
-        // An update without changes still raises the state version, so that the gateway refuses older routes of a server that lags.
-        let whole = is_first || self.random.chance(20) || table.state_version == gateway.table.state_version;
-        let update = if whole { RouteUpdate::snapshot(table) } else { difference(&gateway.table, table) };
+        // An update without changes still raises the state version, so that the gateway refuses
+        // older routes of a server that lags.
+        let whole = is_first
+            || self.random.chance(20)
+            || table.state_version == gateway.table.state_version;
+        let update =
+            if whole { RouteUpdate::snapshot(table) } else { difference(&gateway.table, table) };
         gateway.update = Some((update, index));
         if self.plant == Some(Plant::EagerGateway) {
             gateway.applied_routes = Some(index);
@@ -89,11 +97,17 @@ impl History {
         if self.random.chance(30)
             && let Some(stale) = self.gateways[place].stale_update.take()
         {
-            // An update of the last session must be refused, or lead to the table that it announced.
+            // An update of the last session must be refused, or lead to the table that it
+            // announced.
             let before = self.gateways[place].table.clone();
             match before.updated(stale.clone()) {
-                Ok(table) if table.hash() != stale.hash || table.state_version < before.state_version => {
-                    return Err(format!("12: gateway {place} took an update of {:?} as another table", stale.to));
+                Ok(table)
+                    if table.hash() != stale.hash || table.state_version < before.state_version =>
+                {
+                    return Err(format!(
+                        "12: gateway {place} took an update of {:?} as another table",
+                        stale.to
+                    ));
                 }
                 Ok(_) | Err(UpdateError::Gap { .. }) => {}
                 Err(UpdateError::Outdated { .. }) => self.note("older routes refused"),
@@ -101,7 +115,9 @@ impl History {
             }
         }
         let newest_routed = self.newest_routed;
-        self.gateways[place].take(newest_routed).map_err(|error| format!("12: gateway {place}: {error}"))
+        self.gateways[place]
+            .take(newest_routed)
+            .map_err(|error| format!("12: gateway {place}: {error}"))
     }
 
     /// Stops waiting for a gateway that has been away for too long, unless all servers are away.
@@ -115,11 +131,15 @@ impl History {
         }
     }
 
-    /// Sends `Routed` to agents whose messages the routes of every gateway that counts take into account.
+    /// Sends `Routed` to agents whose messages the routes of every gateway that counts take into
+    /// account.
     pub(super) fn tell_routed(&mut self) {
-        let servers: Vec<u64> = (0..self.servers.len()).map(|server| self.applied_routes(server)).collect();
+        let servers: Vec<u64> =
+            (0..self.servers.len()).map(|server| self.applied_routes(server)).collect();
         for routing in std::mem::take(&mut self.routings) {
-            let session = self.agents[routing.agent].session.filter(|session| session.number == routing.session);
+            let session = self.agents[routing.agent]
+                .session
+                .filter(|session| session.number == routing.session);
             let Some(server) = session.map(|session| session.server) else { continue };
             if routing.index > servers[server] {
                 self.routings.push(routing);
@@ -130,16 +150,21 @@ impl History {
         }
     }
 
-    /// The log index that the routes of every gateway that counts take into account, as a server knows it.
+    /// The log index that the routes of every gateway that counts take into account, as a server
+    /// knows it.
     fn applied_routes(&self, server: usize) -> u64 {
-        let is_known = |gateway: &&Gateway| self.plant != Some(Plant::OwnGatewaysOnly) || gateway.server == Some(server);
+        let is_known = |gateway: &&Gateway| {
+            self.plant != Some(Plant::OwnGatewaysOnly) || gateway.server == Some(server)
+        };
         let counted = self.gateways.iter().filter(|gateway| !gateway.is_forgotten).filter(is_known);
         counted.map(|gateway| gateway.applied_routes.unwrap_or(0)).min().unwrap_or(u64::MAX)
     }
 
     /// 12: no instance was stopped to which a gateway still routes.
     pub(super) fn check_routes(&self) -> Step {
-        for (place, gateway) in self.gateways.iter().enumerate().filter(|(_, gateway)| !gateway.is_forgotten) {
+        for (place, gateway) in
+            self.gateways.iter().enumerate().filter(|(_, gateway)| !gateway.is_forgotten)
+        {
             self.check_table(place, &gateway.table)?;
         }
         Ok(())
@@ -147,12 +172,18 @@ impl History {
 
     fn check_table(&self, place: usize, table: &RouteTable) -> Step {
         for (key, route) in table.services() {
-            for instance in route.releases.values().flatten().filter(|instance| instance.state == InstanceState::Serving) {
+            for instance in route
+                .releases
+                .values()
+                .flatten()
+                .filter(|instance| instance.state == InstanceState::Serving)
+            {
                 let agent = self.agents.iter().find(|agent| agent.name == instance.target);
                 let port = agent.and_then(|agent| agent.ports.get(&instance.address.port()));
                 if port == Some(&PortState::Stopped) {
                     let instance = (&instance.target, instance.address);
-                    let (state_version, applied_routes) = (table.state_version, self.gateways[place].applied_routes);
+                    let (state_version, applied_routes) =
+                        (table.state_version, self.gateways[place].applied_routes);
                     return Err(format!(
                         "12: gateway {place} routes {key} to {instance:?}, which was stopped: by {state_version}, obeying {applied_routes:?}"
                     ));

@@ -1,4 +1,5 @@
-//! The leader's steps on open rollouts, rogue actors that propose unsafe steps, and changes of the leader.
+//! The leader's steps on open rollouts, rogue actors that propose unsafe steps, and changes of the
+//! leader.
 
 use roaring::RoaringBitmap;
 
@@ -32,7 +33,8 @@ impl History {
         Ok(state::with_plan(&self.world.tables, rollout, next))
     }
 
-    /// Begins the rollouts that wait for their plans only. With faults, the leader is sometimes late.
+    /// Begins the rollouts that wait for their plans only. With faults, the leader is sometimes
+    /// late.
     pub(super) fn begin_planned(&mut self) -> Step {
         if self.faults && self.random.chance(20) {
             return Ok(());
@@ -59,7 +61,9 @@ impl History {
             };
             self.waits.insert(rollout.id, waits_for);
             if let Some(action) = next.action {
-                if matches!(action, RolloutAction::RevertTargets { .. }) && rollout.settings.in_place {
+                if matches!(action, RolloutAction::RevertTargets { .. })
+                    && rollout.settings.in_place
+                {
                     self.note("rollback in place");
                 }
                 self.lead_decided(&rollout, action)?;
@@ -68,10 +72,11 @@ impl History {
         self.catch_up()
     }
 
-    /// Proposes a step that was decided on `rollout`. Unless that has changed since, `apply` must accept the step: a leader would propose it
-    /// for ever.
+    /// Proposes a step that was decided on `rollout`. Unless that has changed since, `apply` must
+    /// accept the step: a leader would propose it for ever.
     pub(super) fn lead_decided(&mut self, rollout: &Rollout, action: RolloutAction) -> Step {
-        let is_current = Rollout::load(&self.world.tables, rollout.id).unwrap().as_ref() == Some(rollout);
+        let is_current =
+            Rollout::load(&self.world.tables, rollout.id).unwrap().as_ref() == Some(rollout);
         let rejected = self.rejected.clone();
         self.lead(action)?;
         if is_current && self.plant.is_none() && self.rejected != rejected {
@@ -84,8 +89,13 @@ impl History {
     fn catch_up(&mut self) -> Step {
         for deployment in state::deployments(&self.world.tables) {
             let place = (deployment.environment.clone(), deployment.pipeline.clone());
-            let waited = self.step_clocks.entry(place).or_default().elapsed(&deployment.catching_up, Millis(self.world.now.0));
-            if let Some(action) = stragglers::next(&self.world.tables, &deployment, waited).unwrap() {
+            let waited = self
+                .step_clocks
+                .entry(place)
+                .or_default()
+                .elapsed(&deployment.catching_up, Millis(self.world.now.0));
+            if let Some(action) = stragglers::next(&self.world.tables, &deployment, waited).unwrap()
+            {
                 self.note("stragglers caught up");
                 self.lead(action)?;
             }
@@ -95,14 +105,19 @@ impl History {
 
     /// Proposes steps that no sane actor would. The rules must refuse the unsafe ones.
     pub(super) fn rogue(&mut self) -> Step {
-        let with_stragglers = state::deployments(&self.world.tables).into_iter().find(|there| !there.stragglers.is_empty());
-        if let Some(Deployment { environment: name, pipeline, stragglers: targets, .. }) = with_stragglers {
+        let with_stragglers = state::deployments(&self.world.tables)
+            .into_iter()
+            .find(|there| !there.stragglers.is_empty());
+        if let Some(Deployment { environment: name, pipeline, stragglers: targets, .. }) =
+            with_stragglers
+        {
             let given_up = RoaringBitmap::new();
             self.lead(EnvironmentAction::CatchUp { name, pipeline, targets, given_up })?;
         }
         let open = self.open_rollouts();
         // In-place rollbacks are rare and the easiest to harm, so they are preferred.
-        let mut in_place = open.iter().filter(|rollout| rollout.settings.in_place && rollout.stable.is_some());
+        let mut in_place =
+            open.iter().filter(|rollout| rollout.settings.in_place && rollout.stable.is_some());
         let fragile = in_place.clone().find(|rollout| rollout.state == RolloutState::RollingBack);
         let fragile = fragile.or(in_place.next()).filter(|_| self.random.chance(80));
         let Some(rollout) = fragile.or(self.random.pick(&open)).cloned() else { return Ok(()) };
@@ -112,24 +127,39 @@ impl History {
         let unchanged = &members - &rollout.sets.changed - self.cordoned();
         let wave = rollout.wave_targets(&members);
         let action = match (self.random.below(6), rollout.state.is_forward()) {
-            (0 | 4, true) => {
-                RolloutAction::AssignTargets { rollout: id, targets: &unchanged & &wave, left_out: RoaringBitmap::new() }
-            }
+            (0 | 4, true) => RolloutAction::AssignTargets {
+                rollout: id,
+                targets: &unchanged & &wave,
+                left_out: RoaringBitmap::new(),
+            },
             (1, true) => rollout.verdict_of(rollout.gate, Verdict::Pass, evidence(Verdict::Pass)),
             (2, true) => {
                 let one = unchanged.iter().take(1).collect();
-                RolloutAction::AssignTargets { rollout: id, targets: one, left_out: RoaringBitmap::new() }
+                RolloutAction::AssignTargets {
+                    rollout: id,
+                    targets: one,
+                    left_out: RoaringBitmap::new(),
+                }
             }
             (3, true) if rollout.settings.in_place && rollout.sets.healthy.len() > 2 => {
                 RolloutAction::Abort { rollout: id, why: Some("it is in the way".into()) }
             }
-            (2, false) => RolloutAction::FinishRollback { rollout: id, unreachable: RoaringBitmap::new() },
-            // This one needs no deadline to have passed.
-            (3, false) => RolloutAction::FinishRollback { rollout: id, unreachable: rollout.touched() },
-            (4, false) => {
-                RolloutAction::AssignTargets { rollout: id, targets: &unchanged & &wave, left_out: RoaringBitmap::new() }
+            (2, false) => {
+                RolloutAction::FinishRollback { rollout: id, unreachable: RoaringBitmap::new() }
             }
-            (_, false) => RolloutAction::RevertTargets { rollout: id, targets: rollout.touched() - &rollout.sets.reverted },
+            // This one needs no deadline to have passed.
+            (3, false) => {
+                RolloutAction::FinishRollback { rollout: id, unreachable: rollout.touched() }
+            }
+            (4, false) => RolloutAction::AssignTargets {
+                rollout: id,
+                targets: &unchanged & &wave,
+                left_out: RoaringBitmap::new(),
+            },
+            (_, false) => RolloutAction::RevertTargets {
+                rollout: id,
+                targets: rollout.touched() - &rollout.sets.reverted,
+            },
             _ => return Ok(()),
         };
         let mut command = self.command(action);
@@ -152,7 +182,8 @@ impl History {
 
     /// Makes a server that is up the leader.
     pub(super) fn change_leader(&mut self) -> Step {
-        let up: Vec<usize> = (0..self.servers.len()).filter(|server| self.servers[*server].is_up).collect();
+        let up: Vec<usize> =
+            (0..self.servers.len()).filter(|server| self.servers[*server].is_up).collect();
         let Some(leader) = self.random.pick(&up).copied() else { return Ok(()) };
         self.note("leader changed");
         self.leader = leader;

@@ -40,7 +40,11 @@ impl History {
 
     fn draw_release(&mut self, pipeline: &PipelineName) -> Option<ReleaseId> {
         let known = &self.releases[pipeline];
-        if self.random.chance(60) { known.last().cloned() } else { self.random.pick(known).cloned() }
+        if self.random.chance(60) {
+            known.last().cloned()
+        } else {
+            self.random.pick(known).cloned()
+        }
     }
 
     pub(super) fn people(&mut self) -> Step {
@@ -74,7 +78,9 @@ impl History {
                 self.note("environment frozen");
                 self.person(EnvironmentAction::Freeze { name: environment, why }).map(drop)
             }
-            (27..=29, ..) => self.person(EnvironmentAction::Unfreeze { name: environment }).map(drop),
+            (27..=29, ..) => {
+                self.person(EnvironmentAction::Unfreeze { name: environment }).map(drop)
+            }
             (30..=32, ..) => self.clear_quarantine(environment, &pipeline),
             (33, ..) => {
                 self.note("target cordoned");
@@ -94,13 +100,23 @@ impl History {
         }
     }
 
-    pub(super) fn start(&mut self, environment: EnvironmentName, release: ReleaseId, purpose: Purpose) -> Step {
+    pub(super) fn start(
+        &mut self,
+        environment: EnvironmentName,
+        release: ReleaseId,
+        purpose: Purpose,
+    ) -> Step {
         self.person(state::start(environment, release, purpose))?;
         self.begin_planned()
     }
 
     /// Requests a rollback to the stable release, to the one before, or to any.
-    fn roll_back(&mut self, environment: EnvironmentName, pipeline: PipelineName, release: Option<ReleaseId>) -> Step {
+    fn roll_back(
+        &mut self,
+        environment: EnvironmentName,
+        pipeline: PipelineName,
+        release: Option<ReleaseId>,
+    ) -> Step {
         let deployment = state::deployment(&self.world.tables, &environment, &pipeline);
         let is_at_work = deployment.as_ref().is_some_and(|deployment| deployment.rollout.is_some());
         let stable = deployment.as_ref().and_then(|deployment| deployment.stable.clone());
@@ -120,7 +136,8 @@ impl History {
         let quarantined = deployment.map(|deployment| deployment.quarantined).unwrap_or_default();
         let Some(kept) = self.random.pick(&quarantined).cloned() else { return Ok(()) };
         self.note("quarantine cleared");
-        self.person(EnvironmentAction::ClearQuarantine { name: environment, release: kept.release }).map(drop)
+        self.person(EnvironmentAction::ClearQuarantine { name: environment, release: kept.release })
+            .map(drop)
     }
 
     fn add_target(&mut self) -> Step {
@@ -177,7 +194,10 @@ impl History {
             None => self.random.below(self.agents.len()),
         };
         if self.random.chance(50) {
-            self.person(FleetAction::Cordon { name: Self::target_name(agent as u32), why: "it goes".into() })?;
+            self.person(FleetAction::Cordon {
+                name: Self::target_name(agent as u32),
+                why: "it goes".into(),
+            })?;
             self.end_session(agent);
             self.say_presence()?;
         }

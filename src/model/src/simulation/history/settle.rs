@@ -14,7 +14,8 @@ use crate::{
 };
 
 impl History {
-    /// Stops the faults, and checks that every build and rollout ends and every target runs its assigned release.
+    /// Stops the faults, and checks that every build and rollout ends and every target runs its
+    /// assigned release.
     pub(super) fn settle(&mut self) -> Step {
         self.faults = false;
         self.in_flight.clear();
@@ -27,7 +28,10 @@ impl History {
         }
         self.everyone_connects()?;
         for index in self.cordoned() {
-            let target = state::targets(&self.world.tables).into_iter().find(|target| target.index == index).unwrap();
+            let target = state::targets(&self.world.tables)
+                .into_iter()
+                .find(|target| target.index == index)
+                .unwrap();
             self.person(FleetAction::Uncordon { name: target.info.name.clone() })?;
         }
         for round in 0..400 {
@@ -37,30 +41,42 @@ impl History {
                 self.route_all()?;
                 self.leader_step()?;
             }
-            let builds: Vec<_> = state::open_builds(&self.world.tables).into_iter().cloned().collect();
+            let builds: Vec<_> =
+                state::open_builds(&self.world.tables).into_iter().cloned().collect();
             for build in builds {
                 self.build(build)?;
             }
             self.time()?;
             self.world.now.0 += 10_000;
             let open = self.open_rollouts();
-            let may_follow = |there: &Deployment| !there.stragglers.is_empty() && there.quarantine_of_stable().is_none();
+            let may_follow = |there: &Deployment| {
+                !there.stragglers.is_empty() && there.quarantine_of_stable().is_none()
+            };
             let has_stragglers = state::deployments(&self.world.tables).iter().any(may_follow);
-            if open.is_empty() && state::open_builds(&self.world.tables).is_empty() && !has_stragglers {
+            if open.is_empty()
+                && state::open_builds(&self.world.tables).is_empty()
+                && !has_stragglers
+            {
                 break;
             }
             // People abort the rollouts that wait for them.
             for rollout in open.iter().filter(|_| round % 20 == 19) {
                 let waits = self.waits.get(&rollout.id);
                 if rollout.paused.is_some() || waits.is_some_and(WaitReason::needs_person) {
-                    self.person(RolloutAction::Abort { rollout: rollout.id, why: Some("it waits for me".into()) })?;
+                    self.person(RolloutAction::Abort {
+                        rollout: rollout.id,
+                        why: Some("it waits for me".into()),
+                    })?;
                 }
             }
         }
         let open = self.open_rollouts();
         if let Some(rollout) = open.first() {
             let waits = self.waits.get(&rollout.id);
-            return Err(format!("liveness: {} is still {}: it waits for {waits:?}", rollout.id, rollout.state));
+            return Err(format!(
+                "liveness: {} is still {}: it waits for {waits:?}",
+                rollout.id, rollout.state
+            ));
         }
         if let Some(build) = state::open_builds(&self.world.tables).first() {
             return Err(format!("liveness: {} is still {}", build.id, build.state));
@@ -111,30 +127,46 @@ impl History {
     fn converged(&self) -> Step {
         for deployment in state::deployments(&self.world.tables) {
             let place = format!("{} in {}", deployment.pipeline, deployment.environment);
-            let since_deployed = || deployment.history.iter().take_while(|past| past.end != RolloutState::Deployed);
+            let since_deployed =
+                || deployment.history.iter().take_while(|past| past.end != RolloutState::Deployed);
             // Targets keep their release after a failed rollback until the next deployment.
             let gave_up = since_deployed().any(|past| past.end == RolloutState::Failed);
             if let Some(retained) = deployment.retained.first().filter(|_| !gave_up) {
-                return Err(format!("liveness: nobody is cordoned, and {place} retains {retained:?}"));
+                return Err(format!(
+                    "liveness: nobody is cordoned, and {place} retains {retained:?}"
+                ));
             }
             if deployment.warm_until().is_some() {
                 return Err(format!("liveness: {place} keeps its old release warm for ever"));
             }
             let members = self.members(&deployment.environment);
-            for agent in self.agents.iter().filter(|agent| agent.target.is_some_and(|target| members.contains(target))) {
+            for agent in self
+                .agents
+                .iter()
+                .filter(|agent| agent.target.is_some_and(|target| members.contains(target)))
+            {
                 let workload = agent.workloads.get(&deployment.pipeline);
                 let assigned = workload.and_then(|workload| workload.assigned.clone());
                 let is_retained = |(_, targets): &&(Option<ReleaseId>, RoaringBitmap)| {
                     agent.target.is_some_and(|target| targets.contains(target))
                 };
-                let retained = deployment.retained.iter().find(is_retained).map(|(release, _)| release);
+                let retained =
+                    deployment.retained.iter().find(is_retained).map(|(release, _)| release);
                 let wanted = retained.unwrap_or(&deployment.stable);
                 if assigned != *wanted && deployment.is_in_use() {
-                    return Err(format!("liveness: web-{} is assigned {assigned:?} of {place}, not {wanted:?}", agent.number));
+                    return Err(format!(
+                        "liveness: web-{} is assigned {assigned:?} of {place}, not {wanted:?}",
+                        agent.number
+                    ));
                 }
-                let is_bad = assigned.as_ref().is_some_and(|release| matches!(Self::behavior(release), Behavior::Bad(_)));
+                let is_bad = assigned
+                    .as_ref()
+                    .is_some_and(|release| matches!(Self::behavior(release), Behavior::Bad(_)));
                 if workload.is_some_and(|workload| !workload.has_converged()) && !is_bad {
-                    return Err(format!("liveness: web-{} does not come to run {assigned:?}: {workload:?}", agent.number));
+                    return Err(format!(
+                        "liveness: web-{} does not come to run {assigned:?}: {workload:?}",
+                        agent.number
+                    ));
                 }
             }
         }

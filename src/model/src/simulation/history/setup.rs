@@ -31,14 +31,15 @@ use crate::{
 const SERVERS: u64 = 3;
 const GATEWAYS: usize = 2;
 
-/// Chance of a runner to lose an attempt in a step, in percent, in histories where runners are lost often.
+/// Chance of a runner to lose an attempt in a step, in percent, in histories where runners are lost
+/// often.
 pub const LOSSES_OFTEN: u64 = 80;
 
 /// The most agents of a history.
 pub const AGENTS_MAX: usize = 12;
 
-/// How many of a history's first targets share a chunk, by its seed. Most commands read only some chunks, which shows only where there are
-/// several.
+/// How many of a history's first targets share a chunk, by its seed. Most commands read only some
+/// chunks, which shows only where there are several.
 const CHUNK_SIZES: [u32; 7] = [1, 2, 4, CHUNK_TARGETS, CHUNK_TARGETS, CHUNK_TARGETS, CHUNK_TARGETS];
 
 /// The roles of targets, by which environments select them. The last belongs to no environment.
@@ -47,13 +48,21 @@ pub const ROLES: [&str; 3] = ["web", "staging", "none"];
 /// Kinds of releases: how instances start, further ports, and the `[deploy]` section.
 const KINDS: [(&str, &str, &str); 10] = [
     ("beside", "", r#"waves = [1, "50%", "100%"]"#),
-    ("beside", "", "waves = [1, '100%']\ntraffic = ['10%', '100%']\norder = 'region'\nmax_failures = 1\nkeep_warm = '1m'"),
+    (
+        "beside",
+        "",
+        "waves = [1, '100%']\ntraffic = ['10%', '100%']\norder = 'region'\nmax_failures = 1\nkeep_warm = '1m'",
+    ),
     (
         "beside",
         "",
         "waves = ['100%']\nanalysis.inconclusive = 'pause'\nkeep_warm = '0s'\ngates = [{ http = '/deep' }, { prometheus = 'up', above = 0 }]",
     ),
-    ("beside", "", "strategy = 'rolling'\nmax_unavailable = 2\ngates = [{ prometheus = 'up', above = 0, on_failure = 'pause' }]"),
+    (
+        "beside",
+        "",
+        "strategy = 'rolling'\nmax_unavailable = 2\ngates = [{ prometheus = 'up', above = 0, on_failure = 'pause' }]",
+    ),
     ("beside", "", "strategy = \"rolling\"\nmax_unavailable = \"30%\"\nauto = [\"main\"]"),
     ("beside", "", "waves = [1, \"100%\"]\nirreversible = true\nbake = \"20s\""),
     ("beside", ", admin = \"auto\"", "strategy = \"blue-green\"\nkeep_warm = \"2m\""),
@@ -70,9 +79,14 @@ static FILES: LazyLock<Vec<PipelineFile>> = LazyLock::new(|| (0..KINDS.len()).ma
 
 fn file(kind: usize) -> PipelineFile {
     let (start, ports, deploy) = KINDS[kind];
-    let bake = if deploy.contains("bake") || deploy.contains("rolling") { "" } else { "bake = \"15s\"" };
+    let bake =
+        if deploy.contains("bake") || deploy.contains("rolling") { "" } else { "bake = \"15s\"" };
     let sections = ["production", "staging", "edge"].map(|environment| {
-        let auto = if environment == "edge" { deploy.replace("auto = [\"main\"]", "") } else { deploy.to_owned() };
+        let auto = if environment == "edge" {
+            deploy.replace("auto = [\"main\"]", "")
+        } else {
+            deploy.to_owned()
+        };
         format!("[deploy.{environment}]\n{auto}\n{bake}\n")
     });
     let text = format!(
@@ -98,7 +112,11 @@ pub fn described(number: u32, role: &str) -> TargetInfo {
 
 /// The first role of a target. With `are_apart`, no target belongs to two environments.
 fn first_role(number: u32, are_apart: bool) -> &'static str {
-    if are_apart && number.is_multiple_of(2) { ROLES[2] } else { ROLES[usize::from(number % 3 == 2)] }
+    if are_apart && number.is_multiple_of(2) {
+        ROLES[2]
+    } else {
+        ROLES[usize::from(number % 3 == 2)]
+    }
 }
 
 impl History {
@@ -126,9 +144,15 @@ impl History {
                 retention: Retention { releases: 3, age: Millis(0), ..Retention::default() },
             });
         }
-        // The last environment shares targets with both others, and therefore none of their pipelines.
-        let selectors = [("production", "role", "web"), ("staging", "role", "staging"), ("edge", "tier", "gold")];
-        let selectors: Vec<_> = selectors.into_iter().take(if pipelines.len() == 3 { 3 } else { 2 }).collect();
+        // The last environment shares targets with both others, and therefore none of their
+        // pipelines.
+        let selectors = [
+            ("production", "role", "web"),
+            ("staging", "role", "staging"),
+            ("edge", "tier", "gold"),
+        ];
+        let selectors: Vec<_> =
+            selectors.into_iter().take(if pipelines.len() == 3 { 3 } else { 2 }).collect();
         for (environment, label, value) in &selectors {
             let max_first_wave = (*environment == "staging").then_some(Amount::Count(1));
             world.ok(EnvironmentAction::Create {
@@ -142,7 +166,8 @@ impl History {
             world.ok(FleetAction::RegisterRunner { name: name(runner), info: resources.into() });
         }
         let are_apart = seed % 5 < 2 && !is_in_place;
-        let mut agents: Vec<Agent> = (0..count).map(|number| Agent::new(number, first_role(number, are_apart))).collect();
+        let mut agents: Vec<Agent> =
+            (0..count).map(|number| Agent::new(number, first_role(number, are_apart))).collect();
         let chunk_targets = CHUNK_SIZES[seed as usize % CHUNK_SIZES.len()];
         for agent in &mut agents {
             if agent.number.is_multiple_of(chunk_targets) {
@@ -154,8 +179,11 @@ impl History {
             agent.session = Some(Session { server, number: u64::from(agent.number) });
         }
         for server in 1..=SERVERS {
-            let of_server = |agent: &&Agent| agent.session.is_some_and(|session| session.server as u64 + 1 == server);
-            let connected = agents.iter().filter(of_server).filter_map(|agent| agent.target).collect();
+            let of_server = |agent: &&Agent| {
+                agent.session.is_some_and(|session| session.server as u64 + 1 == server)
+            };
+            let connected =
+                agents.iter().filter(of_server).filter_map(|agent| agent.target).collect();
             let action = state::presence(&world.tables, server, connected);
             world.ok(action);
         }
@@ -164,7 +192,9 @@ impl History {
         world.applied.clear();
         let servers = (1..=SERVERS).map(Server::new).collect();
         let mut history = Self {
-            gateways: (0..GATEWAYS).map(|number| Gateway { server: Some(number), ..Gateway::default() }).collect(),
+            gateways: (0..GATEWAYS)
+                .map(|number| Gateway { server: Some(number), ..Gateway::default() })
+                .collect(),
             servers,
             agents,
             leader: 0,

@@ -1,4 +1,5 @@
-//! Split traffic: the leader's checks and their verdicts, the end of warm times, and histories that begin with a release to compare with.
+//! Split traffic: the leader's checks and their verdicts, the end of warm times, and histories that
+//! begin with a release to compare with.
 
 use swell_analysis::{Arm, Outcome, Recorder, Totals, User, Weight};
 
@@ -18,8 +19,12 @@ use crate::{
     pipeline_file,
     release::{Release, release_key},
     rollout::{
-        Deployment, Evidence, Gate, Purpose, Rollout, RolloutState, Split, SplitPhase, Unsplit, Verdict,
-        checks::{GATEWAY_SILENCE_MAX, GateReading, HttpReading, QueryReading, Readings, TrafficReading, is_checked, next_check},
+        Deployment, Evidence, Gate, Purpose, Rollout, RolloutState, Split, SplitPhase, Unsplit,
+        Verdict,
+        checks::{
+            GATEWAY_SILENCE_MAX, GateReading, HttpReading, QueryReading, Readings, TrafficReading,
+            is_checked, next_check,
+        },
         next_warm_stop,
     },
     routing::{
@@ -43,7 +48,8 @@ enum Measured {
 }
 
 impl History {
-    /// Deploys a release without faults, and takes the rollout of a second one to a random point, at which the faults begin.
+    /// Deploys a release without faults, and takes the rollout of a second one to a random point,
+    /// at which the faults begin.
     pub(super) fn begin_with_two_releases(&mut self) -> Step {
         self.faults = false;
         let pipeline: PipelineName = name("shop");
@@ -67,15 +73,22 @@ impl History {
         Ok(())
     }
 
-    /// Lets the leader take readings for each rollout that has checks, and propose what follows from them.
+    /// Lets the leader take readings for each rollout that has checks, and propose what follows
+    /// from them.
     pub(super) fn run_checks(&mut self) -> Step {
         for rollout in self.open_rollouts().iter().filter(|rollout| is_checked(rollout)) {
-            let deployment = state::deployment(&self.world.tables, &rollout.environment, &rollout.pipeline).unwrap();
+            let deployment =
+                state::deployment(&self.world.tables, &rollout.environment, &rollout.pipeline)
+                    .unwrap();
             let is_analyzed = rollout.pending.contains(&Gate::Analysis) && rollout.paused.is_none();
             let measured = match if self.faults { self.random.below(100) } else { 100 } {
                 // The judge needs thousands of requests to find these two.
                 0..=13 if is_analyzed => {
-                    self.lead(rollout.verdict_of(Gate::Analysis, Verdict::Suspect, evidence(Verdict::Suspect)))?;
+                    self.lead(rollout.verdict_of(
+                        Gate::Analysis,
+                        Verdict::Suspect,
+                        evidence(Verdict::Suspect),
+                    ))?;
                     continue;
                 }
                 14..=23 if is_analyzed => {
@@ -91,14 +104,22 @@ impl History {
             };
             let elapsed = self.elapsed(rollout);
             let readings = self.readings(rollout, &deployment, measured, elapsed);
-            if let Some(action) = next_check(&self.world.tables, rollout, elapsed, &readings).unwrap() {
+            if let Some(action) =
+                next_check(&self.world.tables, rollout, elapsed, &readings).unwrap()
+            {
                 self.lead_decided(rollout, action)?;
             }
         }
         Ok(())
     }
 
-    fn readings(&self, rollout: &Rollout, deployment: &Deployment, measured: Measured, elapsed: Millis) -> Readings {
+    fn readings(
+        &self,
+        rollout: &Rollout,
+        deployment: &Deployment,
+        measured: Measured,
+        elapsed: Millis,
+    ) -> Readings {
         let release: &Release = self.world.tables.find(&release_key(&rollout.release)).unwrap();
         let gates = release.file.deploy_to(&rollout.environment).gates;
         let traffic = TrialKey::of(deployment).zip(deployment.split.as_ref());
@@ -108,7 +129,8 @@ impl History {
         }
     }
 
-    /// Lets the leader stop the warm releases whose time is over. Without faults it stops them all: state's time may be a year ahead.
+    /// Lets the leader stop the warm releases whose time is over. Without faults it stops them all:
+    /// state's time may be a year ahead.
     pub(super) fn stop_warm_releases(&mut self) -> Step {
         for pipeline in self.pipelines.clone() {
             let now = self.servers[self.leader].wall(self.world.now);
@@ -120,15 +142,21 @@ impl History {
         Ok(())
     }
 
-    /// Lets a person roll back to a release that is warm, or resume a rollout that a check has paused. Returns whether one did.
+    /// Lets a person roll back to a release that is warm, or resume a rollout that a check has
+    /// paused. Returns whether one did.
     pub(super) fn react_to_traffic(&mut self) -> Result<bool, String> {
         for deployment in state::deployments(&self.world.tables) {
             let Some(split) = deployment.split else { continue };
             if split.warm_until().is_some() && self.random.chance(25) {
                 self.note("rollback asked for");
-                return self.start(deployment.environment, split.old, Purpose::Rollback).map(|()| true);
+                return self
+                    .start(deployment.environment, split.old, Purpose::Rollback)
+                    .map(|()| true);
             }
-            if split.trial().is_some() && self.rollout(split.rollout).paused.is_some() && self.random.chance(40) {
+            if split.trial().is_some()
+                && self.rollout(split.rollout).paused.is_some()
+                && self.random.chance(40)
+            {
                 return self.person(RolloutAction::Resume { rollout: split.rollout }).map(|_| true);
             }
         }
@@ -145,17 +173,29 @@ impl History {
         if let Action::Rollout(RolloutAction::Create { environment, release, .. }) = &command.action
             && is_shifted
         {
-            let deployment = state::deployment(&self.world.tables, environment, &release.pipeline).unwrap();
+            let deployment =
+                state::deployment(&self.world.tables, environment, &release.pipeline).unwrap();
             let is_warm = deployment.split.map(|split| split.new) == deployment.stable;
-            self.note(if is_warm { "rollback to the warm release" } else { "rollback during a trial" });
+            self.note(if is_warm {
+                "rollback to the warm release"
+            } else {
+                "rollback during a trial"
+            });
         }
-        let Some(id) = state::rollout_of(&command.action).filter(|_| !applied.outcome.replayed) else { return };
+        let Some(id) = state::rollout_of(&command.action).filter(|_| !applied.outcome.replayed)
+        else {
+            return;
+        };
         let rollout = self.rollout(id);
         if let Some(happening) = happening_of(&command.action, &rollout) {
             self.note(happening);
         }
-        let deployment = state::deployment(&self.world.tables, &rollout.environment, &rollout.pipeline);
-        let Some(split) = deployment.and_then(|deployment| deployment.split).filter(|_| is_shifted) else { return };
+        let deployment =
+            state::deployment(&self.world.tables, &rollout.environment, &rollout.pipeline);
+        let Some(split) = deployment.and_then(|deployment| deployment.split).filter(|_| is_shifted)
+        else {
+            return;
+        };
         self.note(match &split.phase {
             SplitPhase::Withdrawn => "traffic withdrawn",
             SplitPhase::Complete { .. } => "old release kept warm",
@@ -173,27 +213,39 @@ fn happening_of(action: &Action, rollout: &Rollout) -> Option<&'static str> {
     Some(match action {
         RolloutAction::BeginRound { .. } => "round begun",
         RolloutAction::Resume { .. } if !rollout.pending.is_empty() => "checks resumed",
-        RolloutAction::RecordVerdict { gate, verdict, evidence, .. } => match (gate, verdict, evidence) {
-            (.., Evidence::Fuse(_)) => "fuse blown",
-            (_, Verdict::Suspect, _) => "release suspect",
-            (_, Verdict::Inconclusive, _) => "check inconclusive",
-            (Gate::Analysis, Verdict::Pass, _) => "analysis passed",
-            (Gate::Analysis, ..) => "analysis failed",
-            (Gate::Http(_) | Gate::Prometheus(_), Verdict::Pass, _) => "gate of the file passed",
-            (Gate::Http(_) | Gate::Prometheus(_), ..) => "gate of the file failed",
-            _ if is_rolling && rollout.state == RolloutState::Deployed => "rolling deploy completed",
-            _ => return None,
-        },
+        RolloutAction::RecordVerdict { gate, verdict, evidence, .. } => {
+            match (gate, verdict, evidence) {
+                (.., Evidence::Fuse(_)) => "fuse blown",
+                (_, Verdict::Suspect, _) => "release suspect",
+                (_, Verdict::Inconclusive, _) => "check inconclusive",
+                (Gate::Analysis, Verdict::Pass, _) => "analysis passed",
+                (Gate::Analysis, ..) => "analysis failed",
+                (Gate::Http(_) | Gate::Prometheus(_), Verdict::Pass, _) => {
+                    "gate of the file passed"
+                }
+                (Gate::Http(_) | Gate::Prometheus(_), ..) => "gate of the file failed",
+                _ if is_rolling && rollout.state == RolloutState::Deployed => {
+                    "rolling deploy completed"
+                }
+                _ => return None,
+            }
+        }
         _ => return None,
     })
 }
 
 /// The report of a gateway in the region that is judged.
-fn traffic_reading(key: TrialKey, split: &Split, measured: Measured, watched: Millis) -> TrafficReading {
+fn traffic_reading(
+    key: TrialKey,
+    split: &Split,
+    measured: Measured,
+    watched: Millis,
+) -> TrafficReading {
     let region = split.trial().and_then(|trial| trial.round.as_ref()?.region.as_deref());
     let at = split.at_gateway(region.unwrap_or_default());
     let recorder = at.round.filter(|_| measured != Measured::Nothing).map(|round| {
-        let (good, mut baseline) = (Outcome { failed: false, latency_us: Some(20_000) }, Totals::default());
+        let (good, mut baseline) =
+            (Outcome { failed: false, latency_us: Some(20_000) }, Totals::default());
         (0..USERS).for_each(|_| baseline.record(good));
         let mut recorder = Recorder::new(at.shares, round.limits, 0, baseline, 0);
         for number in 0..USERS {
@@ -207,7 +259,11 @@ fn traffic_reading(key: TrialKey, split: &Split, measured: Measured, watched: Mi
         recorder
     });
     let report = TrialReport {
-        service: ServiceKey { pipeline: key.pipeline.clone(), environment: key.environment.clone(), service: name("web") },
+        service: ServiceKey {
+            pipeline: key.pipeline.clone(),
+            environment: key.environment.clone(),
+            service: name("web"),
+        },
         rollout: key.rollout,
         round: key.round,
         region: at.region.map(str::to_owned),
@@ -217,7 +273,8 @@ fn traffic_reading(key: TrialKey, split: &Split, measured: Measured, watched: Mi
     };
     let mut traffic = TrialTraffic::default();
     traffic.add(&key, (&GatewayId("edge".into()), "edge"), &report);
-    let silent = (measured == Measured::SilentGateway).then(|| ("mute".to_owned(), GATEWAY_SILENCE_MAX));
+    let silent =
+        (measured == Measured::SilentGateway).then(|| ("mute".to_owned(), GATEWAY_SILENCE_MAX));
     TrafficReading { key, traffic, silent: silent.into_iter().collect() }
 }
 
@@ -231,7 +288,11 @@ fn gate_reading(gate: &pipeline_file::Gate, measured: Measured) -> GateReading {
         return GateReading::Http(reading);
     }
     let mut reading = QueryReading::default();
-    let answer = if measured == Measured::Nothing { Err(QueryError::NoData) } else { Ok(if is_failing { 0.0 } else { 1.0 }) };
+    let answer = if measured == Measured::Nothing {
+        Err(QueryError::NoData)
+    } else {
+        Ok(if is_failing { 0.0 } else { 1.0 })
+    };
     (0..3).for_each(|_| reading.record(gate, answer.clone()));
     GateReading::Query(reading)
 }

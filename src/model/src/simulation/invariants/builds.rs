@@ -12,7 +12,12 @@ use crate::{
 };
 
 impl Checks {
-    pub(super) fn builds(&mut self, history: &History, command: &Command, applied: &Applied) -> Check {
+    pub(super) fn builds(
+        &mut self,
+        history: &History,
+        command: &Command,
+        applied: &Applied,
+    ) -> Check {
         if applied.outcome.replayed {
             return Ok(());
         }
@@ -51,13 +56,20 @@ impl Checks {
     fn build(&mut self, build: &Build) -> Check {
         let live = build.attempts.iter().filter(|attempt| attempt.end.is_none()).count();
         if live > 1 || build.attempts.len() > 4 {
-            return Err(format!("2: {} has {live} live attempts of {}", build.id, build.attempts.len()));
+            return Err(format!(
+                "2: {} has {live} live attempts of {}",
+                build.id,
+                build.attempts.len()
+            ));
         }
         if build.state.is_end() && live > 0 || build.state.is_running() && live != 1 {
             return Err(format!("2: {} is {} with {live} live attempts", build.id, build.state));
         }
         if build.release.is_some() != (build.state == BuildState::ReadyToDeploy) {
-            return Err(format!("{} is {} with the release {:?}", build.id, build.state, build.release));
+            return Err(format!(
+                "{} is {} with the release {:?}",
+                build.id, build.state, build.release
+            ));
         }
         match build.attempts.iter().find(|attempt| attempt.end.is_none()) {
             Some(live) => self.live.insert(build.id, live.number),
@@ -72,7 +84,10 @@ fn concurrency(history: &History) -> Check {
     let open = state::open_builds(&history.world.tables);
     for name in &history.pipelines {
         let of_pipeline = open.iter().filter(|build| build.pipeline == *name);
-        let at_work = of_pipeline.flat_map(|build| &build.attempts).filter(|attempt| attempt.end.is_none()).count();
+        let at_work = of_pipeline
+            .flat_map(|build| &build.attempts)
+            .filter(|attempt| attempt.end.is_none())
+            .count();
         let most = history.world.tables.find::<Pipeline>(&key(name.as_str())).unwrap().concurrency;
         if at_work > most as usize {
             return Err(format!("1: {at_work} builds of {name} are at work, and {most} may be"));

@@ -1,4 +1,5 @@
-//! Checks of the fleet's state: the newest reports, the lost targets, the desired state of targets, and the routes derived from them.
+//! Checks of the fleet's state: the newest reports, the lost targets, the desired state of targets,
+//! and the routes derived from them.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,9 @@ use crate::{
     event::{EventKind, Subject},
     fleet::{
         ObservedSets, cordoned_of,
-        observation::{InstanceObserved, InstanceState, Observation, Progress, Report, observation_key},
+        observation::{
+            InstanceObserved, InstanceState, Observation, Progress, Report, observation_key,
+        },
     },
     ids::{PipelineName, ReleaseId},
     pipeline::Pipeline,
@@ -24,20 +27,27 @@ use crate::{
 impl Checks {
     pub(super) fn fleet(&mut self, history: &History, command: &Command) -> Check {
         let Action::Fleet(action) = &command.action else {
-            return if matches!(command.action, Action::Rollout(_) | Action::Build(_) | Action::Environment(_)) {
+            return if matches!(
+                command.action,
+                Action::Rollout(_) | Action::Build(_) | Action::Environment(_)
+            ) {
                 not_shared(history)
             } else {
                 Ok(())
             };
         };
         let tables = &history.world.tables;
-        let known: RoaringBitmap = state::targets(tables).into_iter().map(|target| target.index).collect();
-        if let Some((server, connected)) = state::presence_after(action, |server| self.present_at(server)) {
+        let known: RoaringBitmap =
+            state::targets(tables).into_iter().map(|target| target.index).collect();
+        if let Some((server, connected)) =
+            state::presence_after(action, |server| self.present_at(server))
+        {
             self.lost -= &connected;
             self.present.insert(server, connected);
         }
         if let FleetAction::DeclareLost { targets } = action {
-            let present = self.present.values().fold(RoaringBitmap::new(), |all, connected| all | connected);
+            let present =
+                self.present.values().fold(RoaringBitmap::new(), |all, connected| all | connected);
             self.lost |= (targets - &present) & &known;
         }
         if let FleetAction::Remove { .. } = action {
@@ -47,7 +57,10 @@ impl Checks {
         }
         let count = state::cluster(tables).target_count;
         if u64::from(count) != known.len() {
-            return Err(format!("fleet: {count} targets are counted, and there are {}", known.len()));
+            return Err(format!(
+                "fleet: {count} targets are counted, and there are {}",
+                known.len()
+            ));
         }
         let lost = state::lost_targets(tables);
         if lost != self.lost {
@@ -73,7 +86,8 @@ impl Checks {
                 let place = (report.pipeline.clone(), said.target);
                 let is_old = self.said.get(&place).is_some_and(|(origin, _)| {
                     let same = origin.agent == said.origin.agent;
-                    same && (said.origin.incarnation, said.origin.sequence) <= (origin.incarnation, origin.sequence)
+                    same && (said.origin.incarnation, said.origin.sequence)
+                        <= (origin.incarnation, origin.sequence)
                 });
                 if is_old {
                     continue;
@@ -91,7 +105,11 @@ impl Checks {
     }
 
     fn known_report(&self, history: &History, pipeline: &PipelineName, target: u32) -> Check {
-        let known = history.world.tables.find::<Observation>(&observation_key(pipeline, target)).map(|known| &known.report);
+        let known = history
+            .world
+            .tables
+            .find::<Observation>(&observation_key(pipeline, target))
+            .map(|known| &known.report);
         let said = self.said.get(&(pipeline.clone(), target)).map(|(_, report)| report);
         if known == said {
             return Ok(());
@@ -100,7 +118,9 @@ impl Checks {
     }
 
     pub(super) fn all_reports(&self, history: &History) -> Check {
-        self.said.keys().try_for_each(|(pipeline, target)| self.known_report(history, pipeline, *target))
+        self.said
+            .keys()
+            .try_for_each(|(pipeline, target)| self.known_report(history, pipeline, *target))
     }
 
     /// The newest report of a target on a pipeline.
@@ -110,13 +130,20 @@ impl Checks {
 
     pub(super) fn said_healthy(&self, release: &ReleaseId, target: u32) -> bool {
         let said = self.said(&release.pipeline, target);
-        said.is_some_and(|said| said.release.as_ref() == Some(release) && said.progress == Progress::Healthy)
+        said.is_some_and(|said| {
+            said.release.as_ref() == Some(release) && said.progress == Progress::Healthy
+        })
     }
 
     /// Notes the targets whose desired state may change with the events of a command.
     pub(super) fn note_affected(&mut self, history: &History, applied: &Applied) {
-        use EventKind::{EnvironmentCreated, EnvironmentTargetsCaughtUp, RolloutTargetsAssigned, RolloutTargetsReverted};
-        for event in applied.events.iter().filter(|event| !event.kind.as_str().starts_with("instance.")) {
+        use EventKind::{
+            EnvironmentCreated, EnvironmentTargetsCaughtUp, RolloutTargetsAssigned,
+            RolloutTargetsReverted,
+        };
+        for event in
+            applied.events.iter().filter(|event| !event.kind.as_str().starts_with("instance."))
+        {
             let affects_all = matches!(
                 event.kind,
                 EnvironmentCreated
@@ -130,23 +157,36 @@ impl Checks {
             if let Subject::Target(name) = &event.subject {
                 self.affected.extend(state::target_number(&history.world.tables, name));
             } else if affects_all || event.kind.is_rollout_transition() {
-                self.affected.extend(state::targets(&history.world.tables).into_iter().map(|target| target.index));
+                self.affected.extend(
+                    state::targets(&history.world.tables).into_iter().map(|target| target.index),
+                );
             }
         }
     }
 
-    /// Checks that the desired state of each target has its ports, and has changed only with an event about the target.
+    /// Checks that the desired state of each target has its ports, and has changed only with an
+    /// event about the target.
     pub(super) fn desired(&mut self, history: &History) -> Check {
         let mut reader = DesiredReader::new(&history.world.tables, history.world.index).unwrap();
         for target in state::targets(&history.world.tables) {
             let desired = reader.of(target).unwrap().deployments;
             let services = desired.values().flat_map(|release| release.services.values());
-            if target.cordoned.is_none() && services.flat_map(|service| service.ports.values()).any(Vec::is_empty) {
-                return Err(format!("ports: {} should run {desired:?}, without ports", target.info.name));
+            if target.cordoned.is_none()
+                && services.flat_map(|service| service.ports.values()).any(Vec::is_empty)
+            {
+                return Err(format!(
+                    "ports: {} should run {desired:?}, without ports",
+                    target.info.name
+                ));
             }
             let is_affected = self.affected.contains(&target.index);
-            if self.desired.get(&target.index).is_some_and(|before| *before != desired) && !is_affected {
-                return Err(format!("unannounced: {} should run {desired:?}, and no event says so", target.info.name));
+            if self.desired.get(&target.index).is_some_and(|before| *before != desired)
+                && !is_affected
+            {
+                return Err(format!(
+                    "unannounced: {} should run {desired:?}, and no event says so",
+                    target.info.name
+                ));
             }
             self.desired.insert(target.index, desired);
         }
@@ -154,8 +194,8 @@ impl Checks {
         Ok(())
     }
 
-    /// 12: a service that is served has an instance in the routes, and those of cordoned or lost targets only if there is no other, or
-    /// if most are lost.
+    /// 12: a service that is served has an instance in the routes, and those of cordoned or lost
+    /// targets only if there is no other, or if most are lost.
     pub fn route_table(&self, history: &History, table: &RouteTable) -> Check {
         for deployment in state::deployments_in_use(&history.world.tables) {
             self.routes(history, deployment, table)?;
@@ -166,33 +206,54 @@ impl Checks {
     fn routes(&self, history: &History, deployment: &Deployment, table: &RouteTable) -> Check {
         let (pipeline, environment) = (deployment.pipeline.clone(), deployment.environment.clone());
         let served = |target: u32| {
-            let instances = self.said(&pipeline, target).into_iter().flat_map(|said| &said.instances);
+            let instances =
+                self.said(&pipeline, target).into_iter().flat_map(|said| &said.instances);
             let answers = |instance: &&InstanceObserved| match instance.state {
-                InstanceState::Warm => deployment.split.as_ref().is_some_and(|split| split.old == instance.release),
+                InstanceState::Warm => {
+                    deployment.split.as_ref().is_some_and(|split| split.old == instance.release)
+                }
                 state => state == InstanceState::Serving,
             };
             instances.filter(answers).filter(|instance| instance.environment == environment).count()
         };
-        let serving: RoaringBitmap = history.members(&environment).into_iter().filter(|target| served(*target) > 0).collect();
+        let serving: RoaringBitmap = history
+            .members(&environment)
+            .into_iter()
+            .filter(|target| served(*target) > 0)
+            .collect();
         let (reachable, lost) = (&serving - &self.lost, &serving & &self.lost);
-        let are_most_lost = lost.iter().map(served).sum::<usize>() > reachable.iter().map(served).sum::<usize>();
+        let are_most_lost =
+            lost.iter().map(served).sum::<usize>() > reachable.iter().map(served).sum::<usize>();
         let key = ServiceKey { pipeline, environment, service: crate::apply::testing::name("web") };
         let routed: BTreeSet<u32> = match table.services().get(&key) {
             None => BTreeSet::new(),
             Some(route) => {
                 self.users_are_served(history, deployment, route)?;
-                let serving = route.releases.values().flatten().filter(|instance| instance.state == Routed::Serving);
-                serving.filter_map(|instance| state::target_number(&history.world.tables, &instance.target)).collect()
+                let serving = route
+                    .releases
+                    .values()
+                    .flatten()
+                    .filter(|instance| instance.state == Routed::Serving);
+                serving
+                    .filter_map(|instance| {
+                        state::target_number(&history.world.tables, &instance.target)
+                    })
+                    .collect()
             }
         };
         let routed: RoaringBitmap = routed.into_iter().collect();
         let cordoned = cordoned_of(&history.world.tables, &serving).unwrap();
-        let mut wanted = if reachable.is_subset(&cordoned) { reachable } else { reachable - &cordoned };
+        let mut wanted =
+            if reachable.is_subset(&cordoned) { reachable } else { reachable - &cordoned };
         if are_most_lost {
             wanted |= lost - cordoned;
         }
         let wanted = if wanted.is_empty() { serving } else { wanted };
-        if routed == wanted { Ok(()) } else { Err(format!("12: {key} is routed to {routed:?}, and {wanted:?} serve")) }
+        if routed == wanted {
+            Ok(())
+        } else {
+            Err(format!("12: {key} is routed to {routed:?}, and {wanted:?} serve"))
+        }
     }
 }
 
@@ -201,14 +262,22 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
     let tables = &history.world.tables;
     let targets = state::targets(tables);
     let all: RoaringBitmap = targets.iter().map(|target| target.index).collect();
-    let cordoned = targets.iter().filter(|target| target.cordoned.is_some()).map(|target| target.index).collect();
+    let cordoned = targets
+        .iter()
+        .filter(|target| target.cordoned.is_some())
+        .map(|target| target.index)
+        .collect();
     if cordoned_of(tables, &all).unwrap() != cordoned {
         return Err(format!("sets: {cordoned:?} are cordoned"));
     }
     for Pipeline { name, .. } in tables.scan(&Scan::all(), SCAN_RECORDS_MAX).unwrap() {
-        let mut expected = ObservedSets { releases: [(None, RoaringBitmap::new())].into(), ..ObservedSets::default() };
+        let mut expected = ObservedSets {
+            releases: [(None, RoaringBitmap::new())].into(),
+            ..ObservedSets::default()
+        };
         for target in &all {
-            let observed: Option<Observation> = tables.get(&observation_key(&name, target)).unwrap();
+            let observed: Option<Observation> =
+                tables.get(&observation_key(&name, target)).unwrap();
             let report = observed.map(|observed| observed.report);
             let release = report.as_ref().and_then(|report| report.release.clone());
             let settled = if release.is_some() { Progress::Healthy } else { Progress::Stopped };
@@ -217,7 +286,10 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
             }
             let instances = report.iter().flat_map(|report| &report.instances);
             let mut kept = instances
-                .filter(|instance| Some(&instance.release) != release.as_ref() && instance.state != InstanceState::Draining)
+                .filter(|instance| {
+                    Some(&instance.release) != release.as_ref()
+                        && instance.state != InstanceState::Draining
+                })
                 .peekable();
             if kept.peek().is_some() && kept.all(|instance| instance.state == InstanceState::Warm) {
                 expected.warm.insert(target);
@@ -229,7 +301,9 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
         }
         let kept = ObservedSets::of(tables, &name, &all).unwrap();
         if kept != expected {
-            return Err(format!("sets: reports on {name} say {expected:?}, and state keeps {kept:?}"));
+            return Err(format!(
+                "sets: reports on {name} say {expected:?}, and state keeps {kept:?}"
+            ));
         }
     }
     Ok(())
@@ -239,11 +313,16 @@ pub(super) fn sets_follow_records(history: &History) -> Check {
 fn not_shared(history: &History) -> Check {
     let used: Vec<_> = state::deployments_in_use(&history.world.tables).collect();
     for (place, deployment) in used.iter().enumerate() {
-        for other in used[place + 1..].iter().filter(|other| other.pipeline == deployment.pipeline) {
-            let both = history.members(&deployment.environment) & history.members(&other.environment);
+        for other in used[place + 1..].iter().filter(|other| other.pipeline == deployment.pipeline)
+        {
+            let both =
+                history.members(&deployment.environment) & history.members(&other.environment);
             if !both.is_empty() {
                 let (one, other) = (&deployment.environment, &other.environment);
-                return Err(format!("shared: {both:?} have {} from {one} and {other}", deployment.pipeline));
+                return Err(format!(
+                    "shared: {both:?} have {} from {one} and {other}",
+                    deployment.pipeline
+                ));
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Invariant 11: releases never change, and the artifacts that an environment could go back to are kept.
+//! Invariant 11: releases never change, and the artifacts that an environment could go back to are
+//! kept.
 
 use super::{Check, Checks};
 use crate::simulation::{history::History, state};
@@ -27,15 +28,19 @@ impl Checks {
         }
         for deployment in state::deployments(&history.world.tables) {
             needed.extend(deployment.stable.iter().cloned());
-            let mut going_back = Deployment { history: deployment.history.clone(), ..deployment.clone() };
+            let mut going_back =
+                Deployment { history: deployment.history.clone(), ..deployment.clone() };
             for _ in 0..FORMER_RELEASES_KEPT {
-                let Some(former) = going_back.former(deployment.stable.as_ref()).cloned() else { break };
+                let Some(former) = going_back.former(deployment.stable.as_ref()).cloned() else {
+                    break;
+                };
                 going_back.history.retain(|past| past.release != former);
                 needed.push(former);
             }
         }
         for release in needed {
-            let artifact = history.world.tables.find::<Release>(&release_key(&release)).unwrap().artifact;
+            let artifact =
+                history.world.tables.find::<Release>(&release_key(&release)).unwrap().artifact;
             let artifact: Artifact = history.world.get(key(artifact.hex().as_str()));
             if artifact.deleted_at.is_some() {
                 return Err(format!("11: {release} could be needed, and its artifact is deleted"));

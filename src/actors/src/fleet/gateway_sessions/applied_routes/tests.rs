@@ -17,7 +17,10 @@ fn lost_gateway_counts_until_its_grace_is_over_or_it_is_back() {
     let (start, mut gateways) = (Duration::ZERO, gateways());
     let (slow, fast) = (GatewayId("slow".into()), GatewayId("fast".into()));
     assert_eq!(gateways.lowest(start), None);
-    let (first, second) = (gateways.connect(&slow, "edge", Some(at(5))), gateways.connect(&fast, "edge", Some(at(9))));
+    let (first, second) = (
+        gateways.connect(&slow, "edge", Some(at(5))),
+        gateways.connect(&fast, "edge", Some(at(9))),
+    );
     gateways.confirmed(second, at(10));
     assert_eq!(gateways.lowest(start), Some(at(5)));
 
@@ -47,7 +50,11 @@ fn gateway_that_reconnects_without_confirming_counts_for_one_grace_in_all() {
     gateways.confirmed(session, at(8));
     assert_eq!(gateways.lowest(now), Some(at(8)), "it counts again once it confirmed");
     gateways.sent(session, at(8), now);
-    assert_eq!(gateways.lowest(now + GATEWAY_GRACE - SECOND), Some(at(8)), "its next grace begins with what it was sent");
+    assert_eq!(
+        gateways.lowest(now + GATEWAY_GRACE - SECOND),
+        Some(at(8)),
+        "its next grace begins with what it was sent"
+    );
 }
 
 #[test]
@@ -73,7 +80,11 @@ fn gateway_that_only_lacks_the_last_table_on_its_disk_counts_for_its_grace() {
     assert_eq!(gateways.lowest(start + GATEWAY_GRACE - SECOND), Some(at(5)));
     assert_eq!(gateways.lowest(start + GATEWAY_GRACE), None);
     gateways.confirmed(session, at(9));
-    assert_eq!(gateways.lowest(start + GATEWAY_GRACE), Some(at(9)), "it has room on its disk again");
+    assert_eq!(
+        gateways.lowest(start + GATEWAY_GRACE),
+        Some(at(9)),
+        "it has room on its disk again"
+    );
 }
 
 #[test]
@@ -160,7 +171,8 @@ fn gateway_without_a_table_counts_from_its_first_one() {
 fn gateway_with_a_newer_session_is_not_lost() {
     let (now, mut gateways) = (Duration::ZERO, gateways());
     let id = GatewayId("edge".into());
-    let (old, _new) = (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
+    let (old, _new) =
+        (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
     gateways.disconnect(old, now);
     assert_eq!(gateways.lowest(now), Some(at(9)));
     assert_eq!(gateways.connected(), 1);
@@ -170,13 +182,18 @@ fn gateway_with_a_newer_session_is_not_lost() {
 fn lost_gateway_counts_though_a_copy_of_its_machine_is_connected() {
     let (start, mut gateways) = (Duration::ZERO, gateways());
     let id = GatewayId("copied".into());
-    let (first, copy) = (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
+    let (first, copy) =
+        (gateways.connect(&id, "edge", Some(at(5))), gateways.connect(&id, "edge", Some(at(9))));
     gateways.note_alive(first);
     gateways.disconnect(first, start);
     assert_eq!(gateways.lowest(start), Some(at(5)));
     gateways.disconnect(copy, start);
     gateways.connect(&id, "edge", Some(at(10)));
-    assert_eq!(gateways.lowest(start + GATEWAY_GRACE - SECOND), Some(at(5)), "it may be the copy that is back");
+    assert_eq!(
+        gateways.lowest(start + GATEWAY_GRACE - SECOND),
+        Some(at(5)),
+        "it may be the copy that is back"
+    );
     assert_eq!(gateways.lowest(start + GATEWAY_GRACE), Some(at(10)));
 }
 
@@ -193,7 +210,8 @@ fn lost_gateways_are_bounded() {
     assert_eq!(gateways.lost.len(), 0);
 }
 
-/// The server with the session of a registered gateway that obeys index 5, that session, and a server that mirrors it as server 1.
+/// The server with the session of a registered gateway that obeys index 5, that session, and a
+/// server that mirrors it as server 1.
 fn two_servers(now: Duration) -> (AppliedRoutes, u64, AppliedRoutes) {
     let (id, mut first, mut second) = (GatewayId("edge".into()), gateways(), gateways());
     let session = first.connect(&id, "edge", Some(at(5)));
@@ -229,8 +247,14 @@ fn gateway_of_a_silent_server_counts_for_its_grace_which_waits_for_a_majority() 
     let later = start + GATEWAY_GRACE - SECOND;
     assert_eq!(second.lowest(later), Some(at(5)));
     second.renew_grace(later);
-    assert_eq!((second.lowest(start + GATEWAY_GRACE), second.known(start + GATEWAY_GRACE).len()), (Some(at(5)), 1));
-    assert_eq!((second.lowest(later + GATEWAY_GRACE), second.known(later + GATEWAY_GRACE).len()), (None, 0));
+    assert_eq!(
+        (second.lowest(start + GATEWAY_GRACE), second.known(start + GATEWAY_GRACE).len()),
+        (Some(at(5)), 1)
+    );
+    assert_eq!(
+        (second.lowest(later + GATEWAY_GRACE), second.known(later + GATEWAY_GRACE).len()),
+        (None, 0)
+    );
 }
 
 #[test]

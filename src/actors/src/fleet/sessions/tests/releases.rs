@@ -14,7 +14,12 @@ use swell_model::{
 /// The hello of agent `a`, which follows `desired`.
 fn hello_again(desired: &DesiredTarget) -> AgentHello {
     let (following, desired_hash) = (desired.state_version, Some(desired.hash()));
-    AgentHello { following, desired_hash, assigned_by: desired.assigned_by.clone(), ..hello("a", 0) }
+    AgentHello {
+        following,
+        desired_hash,
+        assigned_by: desired.assigned_by.clone(),
+        ..hello("a", 0)
+    }
 }
 
 impl Server {
@@ -40,22 +45,47 @@ impl Server {
         self.apply(create).await.unwrap();
         let (name, selector, policy) = (name("production"), Default::default(), Default::default());
         self.apply(EnvironmentAction::Create { name, selector, policy }).await.unwrap();
-        let (commit, git_ref, file) = (commit(1), "HEAD".into(), Box::new(PipelineFile::parse(FILE).unwrap()));
-        self.apply(BuildAction::ImportArtifact { pipeline: shop(), commit, git_ref, artifact: artifact(1), file }).await.unwrap();
+        let (commit, git_ref, file) =
+            (commit(1), "HEAD".into(), Box::new(PipelineFile::parse(FILE).unwrap()));
+        self.apply(BuildAction::ImportArtifact {
+            pipeline: shop(),
+            commit,
+            git_ref,
+            artifact: artifact(1),
+            file,
+        })
+        .await
+        .unwrap();
         "shop@1".parse().unwrap()
     }
 
     /// Lets the rollout `number`, the next one, change target 0 to `release`.
     async fn assign(&self, release: &ReleaseId, number: u64) -> AssignedBy {
-        let (environment, release, purpose) = (name("production"), release.clone(), Purpose::Deploy);
-        self.apply(RolloutAction::Create { environment, release, purpose, why: None, if_plan: None, force: false })
-            .await
-            .unwrap();
+        let (environment, release, purpose) =
+            (name("production"), release.clone(), Purpose::Deploy);
+        self.apply(RolloutAction::Create {
+            environment,
+            release,
+            purpose,
+            why: None,
+            if_plan: None,
+            force: false,
+        })
+        .await
+        .unwrap();
         let rollout = RolloutId(number);
-        let begin = start_or_reject(&self.node.view(), &self.node.view().get(&key(number)).unwrap().unwrap(), Default::default())
-            .unwrap();
+        let begin = start_or_reject(
+            &self.node.view(),
+            &self.node.view().get(&key(number)).unwrap().unwrap(),
+            Default::default(),
+        )
+        .unwrap();
         self.apply(begin).await.unwrap();
-        let change = RolloutAction::AssignTargets { rollout, targets: [0].into(), left_out: Default::default() };
+        let change = RolloutAction::AssignTargets {
+            rollout,
+            targets: [0].into(),
+            left_out: Default::default(),
+        };
         self.apply(change).await.unwrap();
         AssignedBy::Change(rollout)
     }
@@ -63,16 +93,31 @@ impl Server {
     /// Passes the only wave of the rollout `number`.
     async fn pass(&self, number: u64) {
         let (rollout, gate, verdict) = (RolloutId(number), Gate::Convergence, Verdict::Pass);
-        let verdict = RolloutAction::RecordVerdict { rollout, wave: 0, step: 0, gate, verdict, evidence: evidence(verdict) };
+        let verdict = RolloutAction::RecordVerdict {
+            rollout,
+            wave: 0,
+            step: 0,
+            gate,
+            verdict,
+            evidence: evidence(verdict),
+        };
         self.apply(verdict).await.unwrap();
     }
 }
 
 impl Agent {
-    /// Reports that it runs `release`, which `step` assigned, and waits until that is applied and routed.
+    /// Reports that it runs `release`, which `step` assigned, and waits until that is applied and
+    /// routed.
     async fn answer(&mut self, sequence: u64, release: &ReleaseId, step: AssignedBy) {
-        let healthy = Report { release: Some(release.clone()), assigned_by: Some(step), ..report(Progress::Healthy) };
-        self.sending.send(AgentToServer::Report { sequence, reports: vec![healthy] }).await.unwrap();
+        let healthy = Report {
+            release: Some(release.clone()),
+            assigned_by: Some(step),
+            ..report(Progress::Healthy)
+        };
+        self.sending
+            .send(AgentToServer::Report { sequence, reports: vec![healthy] })
+            .await
+            .unwrap();
         assert_eq!(self.receive().await, Some(ServerToAgent::Acknowledged { sequence }));
         assert_eq!(self.receive().await, Some(ServerToAgent::Routed { sequence }));
     }
@@ -85,8 +130,15 @@ async fn agent_hears_of_a_rollout_that_assigns_what_it_runs_already() {
     for number in 1..=2 {
         let step = server.assign(&release, number).await;
         let desired = agent.desired().await;
-        assert_eq!((&desired.deployments[&shop()].release, desired.assigned_by.get(&shop())), (&release, Some(&step)));
-        assert_eq!(agent.unchanged.contains(&shop()), number == 2, "what it runs already is not sent again");
+        assert_eq!(
+            (&desired.deployments[&shop()].release, desired.assigned_by.get(&shop())),
+            (&release, Some(&step))
+        );
+        assert_eq!(
+            agent.unchanged.contains(&shop()),
+            number == 2,
+            "what it runs already is not sent again"
+        );
         agent.answer(number, &release, step).await;
         server.pass(number).await;
     }
